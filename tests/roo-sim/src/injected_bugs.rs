@@ -11,7 +11,9 @@ use roo_zab::injected_bugs::Bug;
 use roo_proto::ensemble::MemberRole;
 
 #[cfg(feature = "injected-bugs")]
-use crate::{damage::Damage, invariants::Violation, lost_majority, options::Options, run::run};
+use crate::{
+    damage::Damage, invariants::Violation, lost_majority, members, options::Options, run::run,
+};
 
 /// Where a bug is put back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,6 +190,16 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::IgnoredWitness),
     },
     KnownBug {
+        name: "ignored list",
+        what: "a server restored from before a growth votes without asking the servers in its zoo.cfg",
+        place: BugLocation::Zab(Bug::IgnoredPendingList),
+    },
+    KnownBug {
+        name: "outdated lists",
+        what: "unedited zoo.cfg files undo `roo member`",
+        place: BugLocation::Zab(Bug::ObeyedOutdatedLists),
+    },
+    KnownBug {
         name: "refused snapshot",
         what: "a learner that can't truncate refuses an old snapshot, and asks again for ever",
         place: BugLocation::Zab(Bug::RefusedSnapshot),
@@ -279,6 +291,7 @@ pub fn hunt(place: BugLocation, known: Option<u64>, limit: u64) -> Option<(u64, 
 fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
     let sound = options(place, seed);
     let run = match place {
+        BugLocation::Zab(Bug::IgnoredPendingList | Bug::ObeyedOutdatedLists) => members::run,
         BugLocation::Store(StoreBug::DiscardedFiles | StoreBug::ReusedClusterId) => {
             lost_majority::run
         }
@@ -317,6 +330,9 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             leaders_trust_blanks: true,
             ..without_clients
         },
+        BugLocation::Zab(Bug::IgnoredPendingList | Bug::ObeyedOutdatedLists) => {
+            members::options(seed)
+        }
         BugLocation::Publication => with_clients,
         BugLocation::Histories => Options {
             voters: 5,

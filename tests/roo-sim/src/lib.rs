@@ -10,6 +10,7 @@
 //! [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
 //! its options to its verdict; [`slow`], runs in which everything is slow and nothing is broken;
 //! [`lost_majority`], runs in which emptied servers begin a second history;
+//! [`members`], runs with `roo member` and with restores from before it;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
 //! checkers; [`injected_bugs`], known bugs that must be found; [`traces`], runs for the specification.
 
@@ -22,6 +23,7 @@ pub mod full_server;
 pub mod injected_bugs;
 pub mod invariants;
 pub mod lost_majority;
+pub mod members;
 pub mod network;
 pub mod options;
 pub mod oracle;

@@ -13,7 +13,7 @@ use clap::Parser;
 use roo_sim::options::Options;
 use roo_sim::run::{Verdict, run};
 use roo_sim::world::Counts;
-use roo_sim::{lost_majority, recipes};
+use roo_sim::{lost_majority, members, recipes};
 
 /// Runs seeds of the simulator
 #[derive(Parser)]
@@ -54,6 +54,9 @@ struct Arguments {
     /// Make every disk and link slow, break nothing, and check that nobody notices more than that
     #[arg(long)]
     slow: bool,
+    /// Change the members with commands, then restore servers from before the changes
+    #[arg(long)]
+    members: bool,
     /// Run a standalone server
     #[arg(long)]
     standalone: bool,
@@ -95,6 +98,7 @@ impl Arguments {
     fn mode(&self) -> &'static str {
         let modes = [
             (self.recipes, " --recipes"),
+            (self.members, " --members"),
             (self.slow, " --slow"),
             (self.lost_majority, " --lost-majority"),
             (self.standalone, " --standalone"),
@@ -223,6 +227,9 @@ fn run_seed(
     }
     if arguments.slow {
         return roo_sim::slow::run(seed, arguments.verbose);
+    }
+    if arguments.members {
+        return members::run(members::options(seed), arguments.verbose);
     }
     if arguments.lost_majority {
         return lost_majority::run(lost_majority::options(seed), arguments.verbose);

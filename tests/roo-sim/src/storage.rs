@@ -257,6 +257,7 @@ impl Storage {
             ensemble: Ensemble::clone(&self.host.configured),
             next_ensemble: self.host.configured_next.clone(),
             configured: None,
+            pending_list: None,
             has_served: false,
             endpoints: self.host.configured.endpoints(),
             reconfig_enabled: options.reconfigurations > 0,

@@ -178,7 +178,8 @@ fn wants_json(args: &[OsString]) -> bool {
 
 /// The definitions of all commands.
 fn command() -> clap::Command {
-    help::with_overview(shell::augment(Arguments::command()))
+    let roo = Arguments::command().mut_subcommand("member", ensemble::members::augment);
+    help::with_overview(shell::augment(roo))
 }
 
 fn run(args: &[OsString]) -> Result<()> {
@@ -212,6 +213,13 @@ fn run(args: &[OsString]) -> Result<()> {
 }
 
 fn run_parsed(matches: &ArgMatches) -> Result<()> {
+    if let Some(("member", member)) = matches.subcommand()
+        && member.subcommand().is_some()
+    {
+        let global =
+            ConnectArguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
+        return ensemble::members::run(member, &global, matches.get_flag("json"));
+    }
     let arguments = Arguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
     // `global` has the connection options that precede the subcommand.
     let (global, json) = (arguments.connect, arguments.json);

@@ -3,6 +3,7 @@
 //! commands in other terminals can find them.
 
 pub mod leader;
+pub mod members;
 mod options;
 pub mod report;
 mod screen;

@@ -114,13 +114,13 @@ Exit codes: 0 done, 1 rejected or out of range, 2 invalid arguments, 3 no server
     #[command(after_help = help!("  roo barrier /barriers/start --size 3
   roo barrier /barriers/load --size 3 --timeout 5m -- load-test --for 60s"))]
     Barrier(barrier::BarrierArguments),
-    /// Join or list a group of application processes (not servers).
+    /// Join or list a group of processes, or change the servers.
     ///
     /// Creates an ephemeral node NAME below PATH, runs CMD, and deletes the node when CMD ends.
     /// Without NAME and CMD, lists the members. Compatible with Curator's GroupMember.
     ///
-    /// Unlike in etcd, this isn't about the servers of the ensemble: `roo status` lists those, and
-    /// `roo reconfig` adds and removes them.
+    /// With add, remove or replace instead of PATH, changes the servers of the ensemble. `roo status`
+    /// lists those.
     #[command(after_help = help!("  roo member /services/search \"$HOSTNAME\" --data 10.0.0.1:8080 -- search-server
   roo member /services/search               list the members with their data
   roo member /services/search --json | jq -r .id"))]

@@ -236,6 +236,8 @@ impl EnsembleHealth {
             self.is_member(report) == Some(false) && report.role() != Some(Role::Observer);
         if self.was_removed(report) {
             Some("removed")
+        } else if is_joining(leader(&self.servers), report) {
+            Some("joining")
         } else if is_non_member
             || is_non_member_address(self.ensemble.as_ref(), &self.servers, report)
         {
@@ -305,6 +307,16 @@ fn newest_ensemble(servers: &[ServerReport]) -> Option<Ensemble> {
 
 fn is_member(ensemble: Option<&Ensemble>, report: &ServerReport) -> Option<bool> {
     Some(ensemble?.members.contains_key(&report.id()?))
+}
+
+/// The new servers that are connected to the leader, and have no vote yet.
+fn joining_learners(leader: Option<&ServerReport>) -> impl Iterator<Item = &Learner> {
+    let learners = leader.and_then(|it| it.probed()?.ensemble_status()?.learners.as_ref());
+    learners.into_iter().flatten().filter(|it| it.is_joining)
+}
+
+fn is_joining(leader: Option<&ServerReport>, report: &ServerReport) -> bool {
+    joining_learners(leader).any(|it| report.id() == Some(ServerId(it.id)))
 }
 
 /// Whether a server was removed from the ensemble. An unreachable non-member counts as removed,

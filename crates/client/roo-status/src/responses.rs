@@ -74,6 +74,25 @@ pub struct Transfer {
     pub to: i64,
 }
 
+/// The response to `member_change`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum MemberProgress {
+    /// A reconfiguration is in progress, or the server is busy.
+    Retry,
+    NotLeader,
+    /// The new server hasn't connected to the leader.
+    Connecting,
+    /// The new server is receiving the data.
+    Syncing,
+    Done {
+        /// The ensemble, as lines for zoo.cfg.
+        servers: String,
+        /// Whether the servers leave their configuration files to the operator.
+        is_static: bool,
+    },
+}
+
 /// The response to `snapshot_begin`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct SnapshotBegun {

@@ -179,6 +179,8 @@ pub struct EnsembleStatus {
     pub servers: Option<String>,
     /// The configured ensemble from zoo.cfg, if it differs from the active one.
     pub configured: Option<String>,
+    /// Whether `roo member` has replaced the server list with which this server started.
+    pub is_config_outdated: bool,
     /// Whether a reconfiguration has removed this server since it started.
     pub was_removed: bool,
     pub leader: Option<i64>,
@@ -215,6 +217,8 @@ pub struct Learner {
     pub id: i64,
     pub is_observer: bool,
     pub is_synced: bool,
+    /// Whether it's a new server that has no vote yet.
+    pub is_joining: bool,
     /// Whether it has stopped answering heartbeats. The leader keeps it for `syncLimit`.
     pub is_silent: bool,
     #[serde(with = "zxid")]

@@ -3,15 +3,17 @@
 //! `QuorumServer`.
 //!
 //! In reading order: the types; `member` for the value of one `server.N` line; `text` for the whole
-//! text and the files; [`reconfig`] for changes requested by clients. Nothing here resolves host
-//! names.
+//! text and the files; [`reconfig`] for changes requested by clients; `outdated` for server lists
+//! that a change has left behind. Nothing here resolves host names.
 
 mod failures;
 mod member;
+mod outdated;
 pub mod reconfig;
 mod text;
 
 pub use member::{decimal_host, host_and_port, parse_member};
+pub use outdated::Outdated;
 pub use text::{parse_text_version, text_version};
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -92,6 +94,8 @@ pub struct Ensemble {
     pub members: BTreeMap<ServerId, Member>,
     /// Which sets of voters are quorums.
     pub voting: Voting,
+    /// The server lists and lines that `roo member` has replaced, and that may still be in a zoo.cfg.
+    pub outdated: Outdated,
 }
 
 /// Hosts, in lower case, with peer ports.
@@ -207,7 +211,30 @@ pub fn is_wildcard(host: &str) -> bool {
         .is_ok_and(|address: IpAddr| address.is_unspecified())
 }
 
+/// The 64-bit FNV-1a hash of a text. Servers store and exchange it, so it must never change.
+#[must_use]
+pub fn fingerprint(text: &str) -> u64 {
+    text.bytes().fold(0xCBF2_9CE4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3)
+    })
+}
+
 impl Member {
+    /// A member with the same addresses, in `role`.
+    #[must_use]
+    pub fn with_role(&self, role: MemberRole) -> Self {
+        Self {
+            role,
+            ..self.clone()
+        }
+    }
+
+    /// Like [`Self::same_as`], but the roles may differ.
+    #[must_use]
+    pub fn has_same_addresses(&self, other: &Self) -> bool {
+        self.with_role(other.role).same_as(other)
+    }
+
     /// Whether one of the addresses is a wildcard address.
     #[must_use]
     pub fn has_wildcard_address(&self) -> bool {

@@ -80,6 +80,8 @@ pub enum Event {
         /// The xid for the reply.
         xid: i32,
     },
+    /// An operator changes the members. A leader proposes the next step, if there is one.
+    MemberChangeRequested(Box<roo_zab::MemberChange>),
     /// A connection was closed. Its session continues.
     Disconnected {
         conn: ConnId,

@@ -4,6 +4,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 
 use roo_proto::acl::Id;
+use roo_proto::ensemble::Ensemble;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_proto::op_code;
@@ -11,9 +12,9 @@ use roo_proto::request;
 use roo_proto::txn::{Txn, TxnHeader};
 use roo_state::prepare::PreparedTxn;
 use roo_state::state::State;
-use roo_zab::Zab;
 use roo_zab::effect::{CloseReason, LinkEffect};
 use roo_zab::message::LinkId;
+use roo_zab::{MemberChange, MemberStep, Zab};
 
 use crate::config::LocalSessions;
 use crate::config::ReadMode;
@@ -276,9 +277,25 @@ impl Leader {
     /// it in their configuration files. The change is an ordinary reconfig transaction.
     // Compat: C-100 Apache's servers each use their configured ensemble without agreeing on it.
     pub(crate) fn change_ensemble(&mut self, state: &State, server: &mut Server) {
-        let Some(mut next) = server.zab.as_deref().and_then(Zab::desired_ensemble) else {
-            return;
-        };
+        if let Some(next) = server.zab.as_deref().and_then(Zab::desired_ensemble) {
+            self.propose_ensemble(next, state, server);
+        }
+    }
+
+    /// Proposes the next step of an operator's change, if one is due.
+    pub(crate) fn change_members(
+        &mut self,
+        change: &MemberChange,
+        state: &State,
+        server: &mut Server,
+    ) {
+        let plan = |zab: &Zab| zab.plan_member_change(change, server.config.min_voters);
+        if let Some(MemberStep::Propose(next)) = server.zab.as_deref().map(plan) {
+            self.propose_ensemble(next, state, server);
+        }
+    }
+
+    fn propose_ensemble(&mut self, mut next: Ensemble, state: &State, server: &mut Server) {
         let Some(header) = self.proposer.next_header(SessionId(0), 0, server) else {
             return;
         };

@@ -301,6 +301,11 @@ impl Replica {
             Event::SessionEnded { session, conn, xid } => {
                 self.on_session_ended(session, conn, xid, state);
             }
+            Event::MemberChangeRequested(change) => {
+                if let RoleState::Leading(leader) = &mut self.role_state {
+                    leader.change_members(&change, state, server);
+                }
+            }
             Event::Disconnected { conn, session } => self.on_disconnected(conn, session),
             Event::Touched { session, at } => {
                 server.sessions.touch(at, session);

@@ -66,6 +66,7 @@ fn ensemble() -> Arc<Ensemble> {
             .map(|id| (ServerId(i64::from(id)), member(id)))
             .collect::<BTreeMap<_, _>>(),
         voting: Voting::Majority,
+        ..Ensemble::default()
     })
 }
 
@@ -131,6 +132,7 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         recovering: None,
         is_forced: false,
         witnessed: WitnessedZxids::new(),
+        pending_list: None,
         configured: listed.map(|ensemble| ConfiguredEnsemble {
             ensemble,
             has_served: true,

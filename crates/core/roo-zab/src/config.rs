@@ -123,6 +123,9 @@ pub struct RecoveredState {
     /// The server list in the operator's configuration, unless clients can change the ensemble
     /// (`reconfigEnabled`).
     pub configured: Option<ConfiguredEnsemble>,
+    /// The server list in zoo.cfg, if it has other quorums than `ensemble` and isn't known to be
+    /// older. Either that change is still to come, or the files were restored from before it.
+    pub pending_list: Option<Arc<Ensemble>>,
 }
 
 /// The server list in zoo.cfg. The ensemble in which this server last served stays active until

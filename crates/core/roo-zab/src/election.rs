@@ -10,10 +10,11 @@
 //!
 //! The election doesn't decide what is committed. That's up to discovery, which rejects a leader
 //! whose history is behind a learner's. So if this module acts early on a hint, the worst result is
-//! a delay. The exception is the vote of a server that may have lost data; see `recovery`. Java:
-//! `FastLeaderElection`.
+//! a delay. The exception is the vote of a server that may have lost data; see `recovery` and
+//! `pending_list`. Java: `FastLeaderElection`.
 
 mod ensembles;
+mod pending_list;
 mod recovery;
 mod tally;
 
@@ -181,6 +182,7 @@ impl Election {
         {
             return Some(elected);
         }
+        self.record_listed_voter(from, &notification, server);
         let ballot = Ballot {
             vote: notification.vote,
             round: notification.round.min(MAX_ROUND),
@@ -206,6 +208,9 @@ impl Election {
             if !skips_answer {
                 self.notified_non_voters.insert(from);
                 self.send(from, PeerState::Looking, server, effects);
+            }
+            if self.tally.listed_voters.contains_key(&from) {
+                return self.reconsider(server, effects);
             }
             return None;
         }

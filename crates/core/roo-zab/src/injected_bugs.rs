@@ -55,6 +55,10 @@ pub enum Bug {
     /// A server whose disk was rolled back ignores other voters' evidence that it once had more
     /// records.
     IgnoredWitness,
+    /// A server votes in the ensemble that it remembers, without asking the servers in its zoo.cfg.
+    IgnoredPendingList,
+    /// A leader takes the server lists that `roo member` has replaced for requests.
+    ObeyedOutdatedLists,
     /// A learner that can't truncate its log rejects a snapshot that is older than the zxid in
     /// TRUNC, and keeps asking for another one.
     RefusedSnapshot,

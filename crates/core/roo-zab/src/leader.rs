@@ -19,6 +19,7 @@ mod discovery;
 mod fetch;
 mod heartbeats;
 mod learner_link;
+pub(crate) mod member_changes;
 mod synchronisation;
 mod transfer;
 
@@ -427,6 +428,7 @@ impl Leader {
             peer: learner.peer,
             observer: learner.observer,
             synced: learner.is_synced(),
+            joining: learner.is_joining(&server.membership.active),
             silent: learner.is_synced() && !learner.is_responsive(server),
             acked: learner.acked,
             kind: learner.kind(),

@@ -49,6 +49,7 @@ pub mod zab;
 pub use config::{Config, ConfiguredEnsemble, RecoveredState};
 pub use effect::{Effect, Role};
 pub use event::Event;
+pub use leader::member_changes::{MemberChange, MemberStep};
 pub use message::{Message, Notification, PeerKind, Proposal, RecoveryStatus};
 pub use quorum::weight;
 pub use status::Status;

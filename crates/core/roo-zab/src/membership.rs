@@ -40,6 +40,9 @@ pub(crate) struct Membership {
     pub(crate) proposed: Option<Arc<Ensemble>>,
     /// The ensemble in zoo.cfg; `None` if clients change the ensemble (`reconfigEnabled`).
     pub(crate) configured: Option<Arc<Ensemble>>,
+    /// See [`RecoveredState::pending_list`]. Cleared when this process first serves, which shows
+    /// that its ensemble is current.
+    pub(crate) pending_list: Option<Arc<Ensemble>>,
     /// Whether this server's ensemble is authoritative, because a leader has activated it or
     /// because `configured` is `None`. If not, the server starts from its configured ensemble, and
     /// its first leader replaces that. Never reset.
@@ -75,6 +78,7 @@ impl Membership {
             active: Arc::clone(&recovered.ensemble),
             proposed: recovered.next_ensemble.clone(),
             configured: configured.map(|configured| Arc::clone(&configured.ensemble)),
+            pending_list: recovered.pending_list.clone(),
             has_served,
             unconfirmed: None,
             external_addresses: None,
@@ -211,6 +215,7 @@ impl Membership {
         let configured = self
             .configured
             .iter()
+            .chain(&self.pending_list)
             .flat_map(|configured| configured.voters());
         let mut all = self.other_voters();
         all.extend(configured.filter(|id| *id != self.me));

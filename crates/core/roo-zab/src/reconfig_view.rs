@@ -2,6 +2,7 @@
 
 use roo_proto::ensemble::Ensemble;
 
+use crate::leader::member_changes::{MemberChange, MemberStep};
 use crate::zab::Zab;
 
 impl Zab {
@@ -30,6 +31,31 @@ impl Zab {
     #[must_use]
     pub fn desired_ensemble(&self) -> Option<Ensemble> {
         self.leader()?.desired_ensemble(&self.server)
+    }
+
+    /// The next step of an operator's change of the members, which must leave `min_voters` voters.
+    #[must_use]
+    pub fn plan_member_change(&self, change: &MemberChange, min_voters: usize) -> MemberStep {
+        let Some(leader) = self.leader() else {
+            // A leader that has removed itself confirms that, because the operator may have no
+            // rights on its successor's machine.
+            let members = &self.recorded_ensemble().members;
+            let me = self.server.me();
+            let is_done = change.remove == Some(me)
+                && !members.contains_key(&me)
+                && change
+                    .add
+                    .as_ref()
+                    .is_none_or(|(id, line)| members.get(id) == Some(line));
+            return if is_done {
+                MemberStep::Done
+            } else {
+                MemberStep::NotLeader
+            };
+        };
+        leader
+            .plan_member_change(change, min_voters, &self.server)
+            .unwrap_or_else(MemberStep::Refuse)
     }
 
     /// Whether this server leads and would have a quorum of `ensemble` with its synchronised

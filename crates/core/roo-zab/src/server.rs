@@ -205,6 +205,7 @@ impl Server {
             self.role = role;
             if role != Role::Looking {
                 self.connectivity.reset();
+                self.membership.pending_list = None;
                 self.has_seen_withdrawal = false;
             }
             effects.push(Effect::RoleChanged { role });

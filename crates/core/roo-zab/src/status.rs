@@ -62,6 +62,8 @@ pub struct LinkStatus {
     pub observer: bool,
     /// Whether the learner has adopted the epoch.
     pub synced: bool,
+    /// Whether the learner is a new server that has no vote yet.
+    pub joining: bool,
     /// Whether the learner is synchronised, but has sent nothing for the heartbeat timeout.
     pub silent: bool,
     /// The last zxid that the learner has acknowledged.
@@ -105,6 +107,9 @@ pub struct Status {
     pub recovering: Option<Recovering>,
     /// During an election: the voters that haven't taken part yet.
     pub missing_voters: Vec<ServerId>,
+    /// During an election: the voters in zoo.cfg that this server waits for, because its own
+    /// ensemble may be out of date.
+    pub awaited_listed_voters: Vec<ServerId>,
     /// During an election: the other voters that are recovering, each with the highest position
     /// that it's known to have reached.
     pub recovering_voters: Vec<(ServerId, Position)>,

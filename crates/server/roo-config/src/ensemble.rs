@@ -37,6 +37,8 @@ settings! {
         /// The configured ensemble, set once the stored membership is loaded; `None` with
         /// `reconfigEnabled`.
         configured: Option<Ensemble> = None,
+        /// The configured ensemble if it may be newer than the stored one, set once that is loaded.
+        pending_list: Option<Ensemble> = None,
         /// The addresses of the configured ensemble, regardless of what the data directory has
         /// stored.
         endpoints: Endpoints = Endpoints::new(),

@@ -163,7 +163,10 @@ impl LocalMember {
             return Ok(());
         }
         let problem = describe_name_mismatch(self.id, Some(member), Some(&names));
-        let problem = format!("other servers would refuse this one: {problem}");
+        let problem = format!(
+            "other servers would refuse this one: {problem}. Only if your CA can't name hosts, \
+             set ssl.quorum.hostnameVerification=false on every server"
+        );
         Err(TlsError { key, problem })
     }
 }

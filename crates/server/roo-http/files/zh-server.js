@@ -239,6 +239,13 @@ export default {
   '{servers} lists {text} in its zoo.cfg, which differs from the current configuration; to change the ensemble, restart the other servers with the same list, otherwise correct the file and restart server {id}':
     '{servers} 的 zoo.cfg 列出的是 {text}，与当前配置不同；如需变更集群，请用相同的列表重启其他服务器，否则请更正该文件并重启服务器 {id}',
   "a membership change isn't complete, or the file is out of date": '成员变更尚未完成，或该文件已过时',
+  '{servers} started with a server list that is now out of date': '{servers} 启动时使用的服务器列表已过时',
+  'a server that loses its data needs the current list to find its ensemble': '丢失数据的服务器需要当前的列表才能找到集群',
+  'replace the list in zoo.cfg with these lines before the next restart: {text}':
+    '请在下次重启前将 zoo.cfg 中的列表替换为以下配置行：{text}',
+  'server {id} is joining, and has caught up': '服务器 {id} 正在加入，已完成同步',
+  'server {id} is joining, and is still receiving the data': '服务器 {id} 正在加入，仍在接收数据',
+  'give it a vote with `roo member add` or `roo member replace`': '用 `roo member add` 或 `roo member replace` 赋予它投票权',
   'the servers have different versions: {text}': '各服务器的版本不同：{text}',
   "that's fine during an upgrade, but new features may not work yet": '升级期间这是正常的，但新功能可能还不可用',
   'complete the upgrade': '完成升级',

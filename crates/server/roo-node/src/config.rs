@@ -53,6 +53,8 @@ pub struct MemberConfig {
     /// After the correction, the ensemble in the configuration files. It stays `None` with
     /// `reconfigEnabled`, where editing those files doesn't change the ensemble.
     pub configured: Option<Ensemble>,
+    /// Set by the correction; see [`roo_zab::RecoveredState::pending_list`].
+    pub pending_list: Option<Ensemble>,
     /// Set by the correction if the server has served in `ensemble`, except with `reconfigEnabled`.
     pub has_served: bool,
     /// The addresses of all servers in the configuration files.

@@ -22,6 +22,7 @@ pub fn load_membership(member: &mut MemberConfig, remembered: &mut RememberedEns
     } else {
         remembered.clone()
     };
+    member.pending_list = pending_list(member, &stored);
     if member.reconfig_enabled {
         // The configured ensemble may have become active while Apache ZooKeeper used the directory.
         if choose_newest_ensemble(member, stored) && member.ensemble.version > 0 {
@@ -38,10 +39,8 @@ pub fn load_membership(member: &mut MemberConfig, remembered: &mut RememberedEns
         if active.version == 0 {
             use_configured_addresses(&mut active, &configured);
         }
-        if !member.is_unlisted_observer
-            && let Some(description) = difference(&configured, &active, member.me)
-        {
-            warn_of_config_mismatch(&description, &active);
+        if !member.is_unlisted_observer {
+            warn_of_config_mismatch(&configured, &active, member.me);
         }
         member.ensemble = active;
         member.has_served = true;
@@ -69,6 +68,15 @@ pub(crate) fn require_known_membership(
     })
 }
 
+/// The configured ensemble, if it has other quorums than the stored one and may be newer.
+fn pending_list(member: &MemberConfig, stored: &RememberedEnsembles) -> Option<Ensemble> {
+    let active = stored.active.as_ref()?;
+    let list = active.corrected(&member.ensemble);
+    let is_age_known =
+        member.reconfig_enabled && (list.version > 0 || stored.earlier_lists.contains_list(&list));
+    (!is_age_known && !list.has_same_quorums(active)).then(|| list.into_owned())
+}
+
 /// For `reconfigEnabled`: uses the configured ensemble or the stored one, whichever is newer.
 /// Returns whether it's the configured one.
 // Compat: C-154 Apache uses the configured ensemble even if it's outdated.
@@ -93,7 +101,8 @@ fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles
         }
         member.ensemble = active;
     }
-    let proposed = [stored.proposed, member.next_ensemble.take()];
+    // Of equal versions, the last one wins. Only the stored ensemble has `Ensemble::outdated`.
+    let proposed = [member.next_ensemble.take(), stored.proposed];
     let proposed = proposed.into_iter().flatten();
     member.next_ensemble = proposed
         .filter(|next| next.version > member.ensemble.version)
@@ -104,6 +113,7 @@ fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles
 /// Replaces the members' addresses with the configured ones. A wildcard peer address is skipped,
 /// because other servers may learn the ensemble from this one, and couldn't connect to it.
 fn use_configured_addresses(ensemble: &mut Ensemble, configured: &Ensemble) {
+    let configured = ensemble.corrected(configured);
     for (id, member) in &mut ensemble.members {
         if let Some(configured) = configured.members.get(id) {
             member.client.clone_from(&configured.client);
@@ -115,7 +125,17 @@ fn use_configured_addresses(ensemble: &mut Ensemble, configured: &Ensemble) {
     }
 }
 
-pub(crate) fn warn_of_config_mismatch(configured: &str, active: &Ensemble) {
+pub(crate) fn warn_of_config_mismatch(configured: &Ensemble, active: &Ensemble, me: ServerId) {
+    if active.supersedes(configured) {
+        tracing::warn!(
+            active = %names(active),
+            "the server list in zoo.cfg is out of date, because `roo member` has changed the \
+             ensemble: `roo doctor` prints the current lines"
+        );
+    }
+    let Some(configured) = difference(configured, active, me) else {
+        return;
+    };
     tracing::warn!(
         configured,
         active = %names(active),
@@ -127,16 +147,15 @@ pub(crate) fn warn_of_config_mismatch(configured: &str, active: &Ensemble) {
 
 /// Describes the configured servers for a message, if they differ from the active ensemble.
 /// Addresses are shown where they differ. This server's own address is ignored, because it may be a
-/// local listening address.
+/// local listening address. So is everything that `roo member` has replaced.
 #[must_use]
 pub fn difference(configured: &Ensemble, active: &Ensemble, me: ServerId) -> Option<String> {
+    let configured = active.corrected(configured);
     let has_moved = |id: &ServerId, member: &Member| {
         let Some(active_member) = active.members.get(id).filter(|_| *id != me) else {
             return false;
         };
-        let mut member = member.clone();
-        member.role = active_member.role;
-        !member.same_as(active_member)
+        !member.has_same_addresses(active_member)
     };
     let mut has_any_moved = false;
     let members = configured.members.iter().map(|(id, member)| {
@@ -173,10 +192,11 @@ fn name(id: ServerId, member: &Member) -> String {
 }
 
 /// The servers that this one may have to connect to: the configured ones, with their configured
-/// addresses, and the other members of `ensemble`.
+/// addresses, and the other members of `ensemble`. Lines that `roo member` has replaced are ignored.
 #[must_use]
 pub fn with_configured_servers(configured: Option<&Ensemble>, ensemble: &Ensemble) -> Ensemble {
     let mut all = ensemble.clone();
+    let configured = configured.map(|it| ensemble.corrected(it));
     for (id, member) in configured.iter().flat_map(|configured| &configured.members) {
         all.members.insert(*id, member.clone());
     }

@@ -365,6 +365,7 @@ impl Node {
             commit_mark: opened.commit_mark,
             ensemble: Arc::new(member.ensemble.clone()),
             next_ensemble: member.next_ensemble.clone().map(Arc::new),
+            pending_list: member.pending_list.clone().map(Arc::new),
             recovering: opened.recovering,
             is_forced: opened.is_forced,
             witnessed: opened.witnessed.clone(),

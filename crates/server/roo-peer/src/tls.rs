@@ -391,9 +391,8 @@ pub fn describe_name_mismatch(
     let Some(member) = member else {
         return format!(
             "its certificate is for {names}, and there is no server.{} line yet that could name \
-             it: give all servers a shared secret, use a certificate that names a member too, or \
-             set ssl.quorum.hostnameVerification=false on every server to accept all \
-             certificates of the trusted CAs",
+             it: if it's a new server, run `roo member add` or `roo member replace`, or give all \
+             servers a shared secret",
             id.0
         );
     };
@@ -401,8 +400,7 @@ pub fn describe_name_mismatch(
     let hosts: Vec<_> = hosts.collect();
     format!(
         "its certificate is for {names}, not for {} as in the server.{} line: issue one with \
-         that name, or set ssl.quorum.hostnameVerification=false on every server to accept all \
-         certificates of the trusted CAs, as Apache ZooKeeper does by default",
+         that name or, if the server has moved to another host, run `roo member replace`",
         hosts.join(" or "),
         id.0
     )

@@ -74,6 +74,8 @@ pub enum Right {
     SeeAll,
     /// All permissions on every node.
     ChangeAll,
+    /// More than any ACL can grant: the caller must be a superuser, or the server's own user.
+    Superuser,
 }
 
 /// Why a caller is refused, and what it can do about that.
@@ -109,6 +111,8 @@ pub enum Refusal {
          superuser (see DigestAuthenticationProvider.superDigest)"
     )]
     NodesProtected,
+    #[error("only a superuser may do this (see DigestAuthenticationProvider.superDigest)")]
+    SuperuserRequired,
     #[error("the API is off (admin.api.enabled=false)")]
     ApiDisabled,
     #[error(
@@ -260,6 +264,9 @@ pub fn check_command(
             Port::Admin => check_credentials(config, principal),
         };
     }
+    if right == Right::Superuser && !principal.has_scheme(SUPER) {
+        return Err(Refusal::SuperuserRequired);
+    }
     // Compat: C-240 Apache accepts `ip` and `digest` logins for these commands from anywhere.
     check_nodes(config, principal)?;
     // ACLs alone can't keep remote callers out: many trees give everybody all permissions.
@@ -273,7 +280,7 @@ pub fn check_command(
     }
     // Compat: C-211 Apache only checks the permissions on the root.
     let may_access_other_nodes = match right {
-        Right::ChangeRoot => true,
+        Right::ChangeRoot | Right::Superuser => true,
         Right::SeeAll => state.may_read_snapshot(ids),
         Right::ChangeAll => state.permits_everything(ids),
     };

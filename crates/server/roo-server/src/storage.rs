@@ -67,6 +67,7 @@ pub fn node_config(config: &ServerConfig) -> NodeConfig {
             ensemble: member.ensemble.clone(),
             next_ensemble: member.next_ensemble.clone(),
             configured: member.configured.clone(),
+            pending_list: member.pending_list.clone(),
             has_served: false,
             endpoints: member.endpoints.clone(),
             reconfig_enabled: config.reconfig_enabled,

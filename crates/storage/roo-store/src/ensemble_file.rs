@@ -1,7 +1,7 @@
 //! The ensemble in which this server last served, as `roo.meta` and `roo.state` store it. The server
 //! keeps using that ensemble's quorums when the list in its configuration changes.
 
-use roo_proto::ensemble::{Endpoints, Ensemble, EnsembleError};
+use roo_proto::ensemble::{Endpoints, Ensemble, EnsembleError, Outdated};
 use thiserror::Error;
 
 /// The file in `dataDir` that holds the dynamic configuration if the server can't write beside `zoo.cfg`.
@@ -22,6 +22,8 @@ pub struct RememberedEnsembles {
     /// The addresses in the configuration at the last start. They can differ from the ensemble's
     /// permanently, for example behind proxies.
     pub configured: Endpoints,
+    /// With `reconfigEnabled`: the server lists that are known to be no newer than `active`.
+    pub earlier_lists: Outdated,
 }
 
 impl RememberedEnsembles {
@@ -77,6 +79,7 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, ParseError> {
     let (mut active, mut proposed) = (String::new(), String::new());
     let mut section = None;
     let mut configured = Endpoints::new();
+    let mut earlier_lists = Outdated::default();
     for line in text.lines() {
         match (line.trim(), &mut section) {
             (ACTIVE, _) => section = Some(&mut active),
@@ -87,6 +90,10 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, ParseError> {
                 section.push('\n');
             }
             (line, None) => {
+                if let Some(lists) = Outdated::parse(line) {
+                    earlier_lists = lists;
+                    continue;
+                }
                 let endpoint = parse_endpoint(line)
                     .ok_or_else(|| ParseError::OutsideSection(line.to_owned()))?;
                 configured.insert(endpoint);
@@ -101,6 +108,7 @@ pub fn parse(text: &str) -> Result<RememberedEnsembles, ParseError> {
         active: ensemble(active)?,
         proposed: ensemble(proposed)?,
         configured,
+        earlier_lists,
     })
 }
 
@@ -111,7 +119,7 @@ fn parse_endpoint(line: &str) -> Option<(String, u16)> {
 
 /// The text that [`parse`] reads.
 pub(crate) fn to_text(ensembles: &RememberedEnsembles) -> String {
-    let mut text = String::new();
+    let mut text = ensembles.earlier_lists.to_text();
     for (host, port) in &ensembles.configured {
         text.push_str(&format!("{CONFIGURED}{host}:{port}\n"));
     }
@@ -153,6 +161,7 @@ mod tests {
             active: ensemble("server.1=a:1:2;3\nserver.2=b:1:2\ngroup.1=1\ngroup.2=2\nversion=7"),
             proposed: ensemble("server.1=a:1:2"),
             configured: [("0:0:0:0:0:0:0:1".into(), 2888)].into(),
+            earlier_lists: [7, u64::MAX].into_iter().collect(),
         };
         // The text contains the weight of every voter.
         let found = parse(&to_text(&known)).unwrap();
@@ -165,6 +174,7 @@ mod tests {
         );
         assert_eq!(found.proposed, known.proposed);
         assert_eq!(found.configured, known.configured);
+        assert_eq!(found.earlier_lists, known.earlier_lists);
         known.proposed = None;
         assert_eq!(parse(&to_text(&known)).unwrap().proposed, None);
     }

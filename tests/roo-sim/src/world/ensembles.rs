@@ -38,6 +38,7 @@ pub(super) fn first(options: &Options) -> Ensemble {
         version: 0,
         members: members.collect(),
         voting: voting(options),
+        ..Ensemble::default()
     }
 }
 
@@ -73,7 +74,7 @@ pub(super) fn known_by(id: ServerId, first: &Arc<Ensemble>, options: &Options) -
     }
 }
 
-fn member(id: ServerId, role: MemberRole) -> Member {
+pub(crate) fn member(id: ServerId, role: MemberRole) -> Member {
     let host = format!("h{}", id.0);
     let address = PeerAddress {
         host: host.clone(),
@@ -202,7 +203,7 @@ impl World {
         }
     }
 
-    fn propose_change(&mut self, leader: usize, mut next: Ensemble) {
+    pub(crate) fn propose_change(&mut self, leader: usize, mut next: Ensemble) {
         self.propose_with(leader, |content, _| {
             next.version = content.zxid.0;
             let record = storage::reconfig_record(content, &next);

@@ -115,6 +115,9 @@ const SAMPLES: &[(&str, &str, Kind)] = &[
     ("watch", "/a --count 1", Special),
     ("reconfig", "-remove 9", Special),
     ("leader transfer", "", Special),
+    ("member add", "9=127.0.0.1:1", Special),
+    ("member remove", "9", Special),
+    ("member replace", "8 9=127.0.0.1:1", Special),
     ("migrate check", "", Special),
     ("migrate plan", "", Special),
     ("migrate verify", "", Special),
@@ -185,7 +188,8 @@ fn every_command_has_help_and_a_sample_and_rejects_unknown_options() {
         help.assert_all(0, &[&format!("Usage: roo {name}"), "--json"]);
         let below = names_between(&help.out, "Commands:", "\n\n");
         pending.extend(below.iter().map(|word| format!("{name} {word}")));
-        if below.is_empty() {
+        // `roo member` also works without a subcommand.
+        if below.is_empty() || name == "member" {
             let line = format!("{name} --json --no-such-option");
             assert_fails(&line, &run(&line), 2);
             assert!(found.insert(name.clone()), "{name} is listed");

@@ -12,6 +12,7 @@ mod ensemble;
 mod faults;
 mod features;
 mod feed;
+mod members;
 mod migrate;
 mod mirror;
 mod observe;

@@ -171,7 +171,7 @@ async fn await_successor<'a>(
     }
 }
 
-fn leader_of(status: &EnsembleHealth) -> Result<&ServerReport, Failure> {
+pub(super) fn leader_of(status: &EnsembleHealth) -> Result<&ServerReport, Failure> {
     if status.is_standalone() {
         return Err(Failure::failed("this server is standalone"));
     }

@@ -44,13 +44,13 @@ pub struct MemberArguments {
     connect: ConnectArguments,
 }
 
-/// Parses the group's path. Rejects the subcommands of `etcdctl member` with a hint, because users
-/// of etcd expect this command to manage servers.
+/// Parses the group's path. Rejects the subcommands of `etcdctl member` with a hint, and ours
+/// if an option precedes them.
 fn parse_group(word: &str) -> Result<String, &'static str> {
     match word {
-        "list" | "add" | "remove" | "update" | "promote" => Err(
-            "`roo member` is for groups of application processes; `roo status` lists the servers, \
-             and `roo reconfig` adds and removes them",
+        "list" | "add" | "remove" | "replace" | "update" | "promote" => Err(
+            "expected the path of a group; `roo status` lists the servers, and `roo member add`, \
+             `remove` and `replace` change them, with options after the subcommand",
         ),
         _ => Ok(word.to_owned()),
     }

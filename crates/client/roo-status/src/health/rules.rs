@@ -93,6 +93,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     ),
     (Rule::DiskFull, Check::Server(availability::disk_full)),
     (Rule::NotServing, Check::Server(availability::not_serving)),
+    (Rule::NotMember, Check::Ensemble(availability::joining)),
     (Rule::NotMember, Check::Server(availability::not_member)),
     (Rule::PeerRefused, Check::Peer(availability::peer_refused)),
     (
@@ -115,6 +116,10 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (
         Rule::ConfiguredServers,
         Check::Server(consistency::configured_ensemble_differs),
+    ),
+    (
+        Rule::ConfiguredServers,
+        Check::Ensemble(consistency::outdated_lists),
     ),
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),

@@ -74,6 +74,7 @@ pub fn plan(
         let why = format!("at least {min} participants must remain");
         return Err(refusal(ErrorCode::BAD_ARGUMENTS, &why));
     }
+    next.outdated.clone_from(&last_seen.outdated);
     next.version = zxid.0;
     Ok(next)
 }
@@ -126,6 +127,7 @@ fn apply_incremental(
         version: last_seen.version,
         members,
         voting: Voting::Majority,
+        ..Ensemble::default()
     })
 }
 
@@ -145,7 +147,7 @@ fn server_id(text: &str) -> Result<ServerId, Refusal> {
 /// Refuses a server whose address another one already has. Loopback and wildcard addresses are
 /// allowed, because the servers may be on different machines.
 // Compat: C-40 - hosts are compared as text, not resolved.
-fn check_address_conflicts(
+pub fn check_address_conflicts(
     id: ServerId,
     joiner: &Member,
     members: &BTreeMap<ServerId, Member>,

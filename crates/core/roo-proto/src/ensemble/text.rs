@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::{
     Ensemble, EnsembleError, Fault, MAX_ADDRESSES, MAX_HOST_BYTES, MAX_MEMBERS, Member, MemberRole,
-    Voting, member,
+    Outdated, Voting, member,
 };
 use crate::ids::ServerId;
 use crate::properties;
@@ -44,7 +44,10 @@ impl Ensemble {
             value: None,
             expected: expected.to_owned(),
         })?;
-        Self::from_pairs(found.iter().map(|p| (p.key.as_str(), p.value.as_str())))
+        let mut ensemble =
+            Self::from_pairs(found.iter().map(|p| (p.key.as_str(), p.value.as_str())))?;
+        ensemble.outdated = text.lines().find_map(Outdated::parse).unwrap_or_default();
+        Ok(ensemble)
     }
 
     /// Like [`Ensemble::parse`], but from keys and values.
@@ -60,13 +63,14 @@ impl Ensemble {
 
     /// Returns exactly the text that Apache's servers write: servers, groups and weights in the
     /// order of Java's `HashMap`, then the version without a line end. Java:
-    /// `QuorumVerifier.toString`.
+    /// `QuorumVerifier.toString`. After `roo member`, a comment line precedes the version.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = self.lines().join("\n");
         if !text.is_empty() {
             text.push('\n');
         }
+        text.push_str(&self.outdated.to_text());
         text.push_str("version=");
         text.push_str(&text_version(self.version));
         text
@@ -77,6 +81,7 @@ impl Ensemble {
     #[must_use]
     pub fn client_text(&self) -> String {
         let mut ensemble = self.clone();
+        ensemble.outdated = Outdated::default();
         let members = ensemble.members.values_mut();
         for address in members.flat_map(|member| &mut member.addresses) {
             address.election_port.get_or_insert(0);
@@ -227,6 +232,7 @@ impl Draft {
             version: self.version.unwrap_or(0),
             members: self.members,
             voting: Voting::Majority,
+            ..Ensemble::default()
         };
         check_size(&ensemble.members)?;
         if ensemble.voters().next().is_none() {

@@ -133,7 +133,8 @@ impl Election {
     /// join.
     ///
     /// A false leader could replace this server's data. So if it has any, a quorum of its persisted
-    /// or of its configured ensemble must announce the same ensemble.
+    /// or of its configured ensemble must announce the same ensemble. After `roo member`, too few
+    /// of those servers may be left, so one is enough if its ensemble supersedes the configured one.
     fn accept_announced_ensemble(
         &mut self,
         from: ServerId,
@@ -152,6 +153,9 @@ impl Election {
             .announced_ensembles
             .insert(from, Arc::clone(ensemble));
         let is_newer = ensemble.version > membership.active.version;
+        if is_newer && ensemble.supersedes(configured) {
+            return true;
+        }
         if !membership.has_served && !server.has_history() {
             // Servers that know different ensembles must not make this one switch back and forth.
             return notification.state != PeerState::Looking

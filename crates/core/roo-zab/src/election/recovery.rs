@@ -86,7 +86,8 @@ impl Election {
         votes.filter_map(|(id, latest)| Some((*id, latest.highest_known_position?)))
     }
 
-    /// Whether this server may cast `vote`. Always true unless it's recovering or forced.
+    /// Whether this server may cast `vote`. Always true unless it's recovering or forced, or has a
+    /// pending list.
     ///
     /// A recovering server waits for all other voters, because any of them may have the only copy
     /// of a write that it has lost. It then supports only a candidate that has reached every
@@ -96,6 +97,9 @@ impl Election {
     /// Our leaders don't count a recovering server towards a quorum in discovery, but Apache's do.
     /// With them, only this rule prevents the loss.
     pub(super) fn may_cast(&self, vote: Vote, server: &Server) -> bool {
+        if !self.awaited_listed_voters(vote.zxid, server).is_empty() {
+            return false;
+        }
         // The operator may have forced a server that is behind. Electing it at once would discard
         // writes that another voter still has.
         if server.log.is_forced

@@ -34,6 +34,8 @@ pub(super) struct Tally {
     /// The highest known position of each looking server that votes in this server's persisted
     /// ensemble, but not in the one adopted from a notification. Disjoint from `latest_votes`.
     pub(super) former_voters: BTreeMap<ServerId, Position>,
+    /// The ensemble version of each looking voter of the pending list; see `pending_list.rs`.
+    pub(super) listed_voters: BTreeMap<ServerId, i64>,
 }
 
 impl Tally {

@@ -6,12 +6,14 @@
 //! ensemble, the leader proposes it as if a client had requested a reconfiguration. Changed
 //! addresses are proposed too, so that one version never stands for two different ensembles.
 
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 
-use roo_proto::ensemble::{Ensemble, Member};
-use roo_proto::ids::ServerId;
+use roo_proto::ensemble::{Ensemble, Member, Outdated};
+use roo_proto::ids::{ServerId, Zxid};
 
 use super::{Leader, LeaderStage};
+use crate::injected_bugs::Bug;
 use crate::quorum::is_quorum;
 use crate::server::Server;
 
@@ -23,16 +25,30 @@ impl Leader {
     /// ensembles can't both qualify. If its quorums equal the active ensemble's, only addresses are
     /// updated.
     pub(crate) fn desired_ensemble(&self, server: &Server) -> Option<Ensemble> {
-        let own = server.membership.configured.as_deref()?;
-        if self.stage != LeaderStage::Broadcasting || server.membership.proposed.is_some() {
+        let (membership, active) = (&server.membership, &server.membership.active);
+        if self.stage != LeaderStage::Broadcasting
+            || membership.proposed.is_some()
+            || membership.configured.is_none()
+        {
             return None;
         }
-        let learners = self.learners.values().filter(|learner| learner.is_synced());
-        let mut configured: BTreeMap<ServerId, &Ensemble> = learners
-            .filter_map(|learner| Some((learner.peer, learner.configured.as_deref()?)))
+        let lists = self.configured_lists(server);
+        if self.are_files_corrected(&lists, active) {
+            return Some(Ensemble {
+                outdated: Outdated::default(),
+                ..Ensemble::clone(active)
+            });
+        }
+        let corrected: BTreeMap<ServerId, Cow<'_, Ensemble>> = lists
+            .iter()
+            .map(|(id, list)| (*id, active.corrected(list)))
             .collect();
-        configured.insert(server.me(), own);
-        let active = &server.membership.active;
+        let mut configured: BTreeMap<ServerId, &Ensemble> =
+            if server.injected_bugs.has(Bug::ObeyedOutdatedLists) {
+                lists.clone()
+            } else {
+                corrected.iter().map(|(id, list)| (*id, &**list)).collect()
+            };
         let has_both_quorums = |ensemble: &Ensemble| {
             let is_configured_on = |id| {
                 configured
@@ -52,7 +68,43 @@ impl Leader {
         if desired.has_same_quorums(active) {
             return with_updated_addresses(active, &configured);
         }
-        Some(with_external_addresses(desired, &configured))
+        Some(Ensemble {
+            outdated: active.outdated.clone(),
+            ..with_external_addresses(desired, &configured)
+        })
+    }
+
+    /// The server lists in the zoo.cfg of this server and of its synchronised learners.
+    pub(super) fn configured_lists<'a>(
+        &'a self,
+        server: &'a Server,
+    ) -> BTreeMap<ServerId, &'a Ensemble> {
+        let learners = self.learners.values().filter(|learner| learner.is_synced());
+        learners
+            .map(|learner| (learner.peer, &learner.configured))
+            .chain([(server.me(), &server.membership.configured)])
+            .filter_map(|(id, list)| Some((id, list.as_deref()?)))
+            .collect()
+    }
+
+    /// Whether the marks on outdated lists can go, because all members run with the current list.
+    /// An edit back to an earlier list is a request again from then on.
+    ///
+    /// This waits for a later epoch than the change's. If a second command undoes the first, the
+    /// running servers have the current list, but their files may already have the one in between.
+    fn are_files_corrected(
+        &self,
+        lists: &BTreeMap<ServerId, &Ensemble>,
+        active: &Ensemble,
+    ) -> bool {
+        let is_current =
+            |list: &&Ensemble| list.has_same_quorums(active) && !active.supersedes(list);
+        active.outdated != Outdated::default()
+            && Zxid(active.version).epoch() < self.epoch
+            && active
+                .members
+                .keys()
+                .all(|id| lists.get(id).is_some_and(is_current))
     }
 }
 

@@ -27,6 +27,7 @@ fn ensemble(voters: &[i64], observers: &[i64], voting: Voting) -> Ensemble {
         version: 0,
         members: voters.chain(observers).collect(),
         voting,
+        ..Ensemble::default()
     }
 }
 

@@ -280,12 +280,14 @@ pub(super) fn ensemble(version: i64, voters: &[i64], observers: &[i64]) -> Arc<E
         version,
         members: voters.chain(observers).collect(),
         voting: Voting::Majority,
+        ..Ensemble::default()
     })
 }
 
 /// The state of a server that has served in epoch 1.
 pub(crate) fn recovered(ensemble: Arc<Ensemble>) -> RecoveredState {
     RecoveredState {
+        pending_list: None,
         accepted_epoch: 1,
         current_epoch: 1,
         applied: Zxid::new(1, 3),
@@ -463,6 +465,7 @@ impl World {
                 .or(is_empty.then_some(Recovering::EMPTY)),
             is_forced: core::mem::take(&mut node.is_forced),
             witnessed: node.disk.witnessed.clone(),
+            pending_list: None,
             configured: listed.map(|ensemble| ConfiguredEnsemble {
                 ensemble,
                 has_served,

@@ -26,6 +26,7 @@ impl Zab {
             reconfiguring: self.server.membership.proposed.is_some(),
             recovering: log.recovering,
             missing_voters: Vec::new(),
+            awaited_listed_voters: Vec::new(),
             recovering_voters: Vec::new(),
             positions: Vec::new(),
             is_forced: false,
@@ -38,6 +39,9 @@ impl Zab {
             RoleState::Draining { .. } => {}
             RoleState::Looking => {
                 status.vote = self.election.vote;
+                let last = log.last().max(status.vote.zxid);
+                status.awaited_listed_voters =
+                    self.election.awaited_listed_voters(last, &self.server);
                 status.missing_voters = self.election.missing_voters(&self.server).collect();
                 status.recovering_voters = self.election.recovering_voters().collect();
                 let connectivity = &self.server.connectivity;

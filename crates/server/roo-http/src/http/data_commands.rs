@@ -79,7 +79,7 @@ impl CommandError {
             );
         }
         match refusal {
-            Refusal::RootProtected | Refusal::NodesProtected => {
+            Refusal::RootProtected | Refusal::NodesProtected | Refusal::SuperuserRequired => {
                 Self::unauthorized(StatusCode::FORBIDDEN, "Not authorized", &reason)
             }
             _ => Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, &reason),

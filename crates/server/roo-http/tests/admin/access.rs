@@ -313,7 +313,8 @@ const COMMANDS: [(&str, &str); 7] = [
     ("--y--", "rest restore shed shed_connections snap snapshot"),
     (
         "---y-",
-        "client_kill client_list diagnosis leader_transfer session_kill session_list tenant_list",
+        "client_kill client_list diagnosis leader_transfer member_change session_kill session_list \
+         tenant_list",
     ),
     ("---yy", "check_access snapshot_begin snapshot_read"),
     ("-----", "none samples"),

@@ -12,7 +12,7 @@ use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
 
 use super::{Completion, EnsembleChange, FatalError, Host, StorageWorker};
-use crate::membership::{difference, warn_of_config_mismatch};
+use crate::membership::warn_of_config_mismatch;
 
 impl StorageWorker {
     /// Executes an effect. Except for `RecordProgress`, all earlier records must be durable.
@@ -111,6 +111,20 @@ impl StorageWorker {
                 member.me.0
             )));
         }
+        let own_line = member
+            .configured
+            .as_ref()
+            .and_then(|it| it.members.get(&member.me));
+        if let (Some(own), Some(current)) = (own_line, ensemble.members.get(&member.me))
+            && own.addresses != current.addresses
+            && ensemble.supersedes_line(member.me, own)
+        {
+            return Err(FatalError::WrongRole(format!(
+                "this server was replaced by server.{}={current}: leave it stopped or, if this is \
+                 that host, correct its line in zoo.cfg",
+                member.me.0
+            )));
+        }
         self.record_ensemble(EnsembleChange::Activate(ensemble), host)?;
         if !self.keeps_log && ensemble.is_voter(member.me) {
             return Err(FatalError::WrongRole(
@@ -120,8 +134,8 @@ impl StorageWorker {
             ));
         }
         let configured = member.configured.filter(|_| !member.is_unlisted_observer);
-        if let Some(description) = configured.and_then(|it| difference(&it, ensemble, member.me)) {
-            warn_of_config_mismatch(&description, ensemble);
+        if let Some(configured) = configured {
+            warn_of_config_mismatch(&configured, ensemble, member.me);
         }
         Ok(())
     }
@@ -132,11 +146,8 @@ impl StorageWorker {
         change: EnsembleChange<'_>,
         host: &mut impl Host,
     ) -> Result<(), FatalError> {
-        let is_dynamic = self
-            .config
-            .member
-            .as_ref()
-            .is_some_and(|it| it.reconfig_enabled);
+        let dynamic = self.config.member.as_ref().filter(|it| it.reconfig_enabled);
+        let is_dynamic = dynamic.is_some();
         let is_late = injected_bugs::has(Bug::LateDynamicConfig);
         // Safety of order: Apache ZooKeeper reads only the dynamic configuration. If a crash left it
         // behind `roo.meta`, nothing would write it again, and after a rollback to Apache ZooKeeper
@@ -148,7 +159,19 @@ impl StorageWorker {
         let stored = self.store.change_ensembles(|stored| match change {
             EnsembleChange::Propose(ensemble) => stored.proposed = Some(ensemble.clone()),
             EnsembleChange::Withdraw => stored.proposed = None,
-            EnsembleChange::Activate(ensemble) => stored.activate(ensemble),
+            EnsembleChange::Activate(ensemble) => {
+                stored.activate(ensemble);
+                // A container may write any of these lists to zoo.cfg again, when its servers are gone.
+                if let Some(member) = dynamic {
+                    for list in member
+                        .pending_list
+                        .iter()
+                        .chain([&member.ensemble, ensemble])
+                    {
+                        stored.earlier_lists.insert_list(list);
+                    }
+                }
+            }
         });
         stored.map_err(|error| FatalError::Ensemble(error.into()))?;
         if is_dynamic && is_late {

@@ -384,6 +384,7 @@ fn ensemble(it: pb::Ensemble) -> Result<Ensemble> {
         version: it.version,
         members,
         voting,
+        outdated: it.outdated.into_iter().collect(),
     };
     match ensemble.check() {
         Ok(()) => Ok(ensemble),

@@ -381,6 +381,7 @@ fn ensemble(ensemble: &Ensemble) -> pb::Ensemble {
         ),
     };
     pb::Ensemble {
+        outdated: ensemble.outdated.fingerprints().to_vec(),
         version: ensemble.version,
         members: ensemble
             .members

@@ -233,6 +233,9 @@ pub struct Ensemble {
     /// Only with `hierarchical`.
     #[prost(message, repeated, tag = "5")]
     pub weights: ::prost::alloc::vec::Vec<Weight>,
+    /// Fingerprints of the server lists and lines that `roo member` has replaced.
+    #[prost(fixed64, repeated, tag = "45")]
+    pub outdated: ::prost::alloc::vec::Vec<u64>,
 }
 /// A configured server.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -163,9 +163,8 @@ pub(crate) fn outbound_refusal_text(
         RefusalReason::WrongLogin => login::rejected(to, endpoint).text,
         RefusalReason::WrongCertificate => format!(
             "server {0} at {endpoint} refuses this server, whose certificate does not name a \
-             host of the server.{1} line there: issue one that does, or set \
-             ssl.quorum.hostnameVerification=false on every server to accept all certificates of \
-             the trusted CAs",
+             host of the server.{1} line there: issue one that does or, if this host is new, run \
+             `roo member add` or `roo member replace`",
             to.0, local.id.0
         ),
         _ => {

@@ -141,6 +141,7 @@ fn any_ensemble() -> impl Strategy<Value = Ensemble> {
                 version,
                 members,
                 voting,
+                ..Ensemble::default()
             }
         },
     )

@@ -120,18 +120,14 @@ fn a_valid_certificate_of_another_service_is_not_enough() {
             &text,
             &[
                 "for shop.example.com, not for 127.0.0.1 as in the server.2 line",
-                "ssl.quorum.hostnameVerification=false",
+                "roo member replace",
             ],
         );
     }
     let text = refusal(&two, RefusalReason::WrongCertificate, "");
     check(
         &text,
-        &[
-            "server 1 at",
-            "server.2 line",
-            "ssl.quorum.hostnameVerification=false",
-        ],
+        &["server 1 at", "server.2 line", "roo member replace"],
     );
 }
 

@@ -74,7 +74,7 @@ fn of_proposal(proposal: &Proposal) -> usize {
 }
 
 fn of_ensemble(ensemble: &Ensemble) -> usize {
-    let mut bytes = 48;
+    let mut bytes = 48 + size_of_val(ensemble.outdated.fingerprints());
     for member in ensemble.members.values() {
         bytes += 48;
         for address in &member.addresses {

@@ -4,6 +4,7 @@
 pub(super) mod clients;
 pub(super) mod diagnosis;
 pub(super) mod leadership;
+pub(super) mod members;
 pub(super) mod sessions;
 pub(super) mod snapshots;
 pub(super) mod tenants;

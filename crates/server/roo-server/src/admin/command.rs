@@ -5,7 +5,7 @@ use roo_proto::ids::SessionId;
 use roo_telemetry::audit::line::Outcome;
 
 use super::client_port::{
-    Context, Reply, clients, diagnosis, leadership, sessions, snapshots, tenants,
+    Context, Reply, clients, diagnosis, leadership, members, sessions, snapshots, tenants,
 };
 use super::response::{CommandResult, json, object};
 use super::{Admin, environment};
@@ -109,6 +109,7 @@ pub const COMMANDS: &[Command] = &[
     public(&["leader", "lead"], |admin, _| admin.leader()),
     client_port(&["leader_transfer"], Right::ChangeAll, leadership::transfer).audited(),
     four_letter_only(&["lgif"], Admin::log_info),
+    client_port(&["member_change"], Right::Superuser, members::change).audited(),
     public(&["monitor", "mntr"], |admin, _| json(admin.monitor())).text(Admin::monitor_text),
     // Observers' connections have no statistics of their own.
     public(&["observer_connection_stat_reset", "orst"], |_, _| json(())),

@@ -69,19 +69,34 @@ impl LeaderlessWarning {
             Some(_) => OwnData::Recovering,
             None => OwnData::Intact,
         };
-        let text = warning_text(
-            &voters,
-            &reachable_servers,
-            own_data,
-            waiting.as_ref(),
-            now.millis_since(since),
-        );
+        let leaderless_ms = now.millis_since(since);
+        let text = pending_list_text(admin, leaderless_ms).unwrap_or_else(|| {
+            warning_text(
+                &voters,
+                &reachable_servers,
+                own_data,
+                waiting.as_ref(),
+                leaderless_ms,
+            )
+        });
         // The server may have found a leader meanwhile.
         let (role, _) = *shared.ensemble.role.lock();
         if is_leaderless(role) {
             tracing::warn!("{text}");
         }
     }
+}
+
+/// The warning for a server that withholds its vote because its zoo.cfg may be newer than its data.
+fn pending_list_text(admin: &Admin, leaderless_ms: u64) -> Option<String> {
+    let zab = admin.metrics.zab()?;
+    let awaited = Vec::from_iter(zab.awaited_listed_voters.iter().map(|id| id.0.to_string()));
+    (!awaited.is_empty()).then(|| format!(
+        "no leader for {} s: zoo.cfg lists other voters than this server remembers, and they may \
+         have newer data; start {}, or correct the list",
+        leaderless_ms / 1000,
+        roo_units::server_list(&awaited)
+    ))
 }
 
 pub(super) const fn is_leaderless(role: Role) -> bool {

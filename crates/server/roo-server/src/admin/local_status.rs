@@ -125,12 +125,18 @@ impl Admin {
             .configured
             .as_ref()
             .filter(|_| !member.is_unlisted_observer);
+        let listed = member.configured.as_ref().or(member.pending_list.as_ref());
+        let servers = membership::with_configured_servers(listed, &ensemble).members;
+        // The table still has the servers that were removed.
+        let mut peers = self.peers(now);
+        peers.retain(|it| it.refusal.is_some() || servers.keys().any(|id| it.id == Some(id.0)));
         let status = EnsembleStatus {
             name: member.name.clone(),
             servers: Some(ensemble.to_text()),
             configured: configured.and_then(|it| membership::difference(it, &ensemble, member.me)),
             was_removed: self.shared.ensemble.was_removed.load(Ordering::Relaxed),
-            peers: self.peers(now),
+            peers,
+            is_config_outdated: configured.is_some_and(|it| ensemble.supersedes(it)),
             ..EnsembleStatus::default()
         };
         let Some(zab) = self.metrics.zab() else {
@@ -192,6 +198,7 @@ const fn learner(link: &LinkStatus) -> Learner {
         id: link.peer.0,
         is_observer: link.observer,
         is_synced: link.synced,
+        is_joining: link.joining,
         is_silent: link.silent,
         acknowledged: Some(link.acked),
     }

@@ -12,7 +12,7 @@ use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership::with_configured_servers;
 use roo_peer::secret::SecretConfig;
 use roo_peer::{ClientPortNumbers, Joiners, Listen, Parameters, PeerEvents, PeerLinks};
-use roo_proto::ensemble::Ensemble;
+use roo_proto::ensemble::{Ensemble, fingerprint};
 use roo_proto::ids::ServerId;
 use roo_replica::{Config as ReplicaConfig, LocalSessions};
 use roo_zab::config::Config as ZabConfig;
@@ -104,6 +104,8 @@ pub struct Peers {
     pub inbox: Arc<PeerInbox>,
     /// The configured ensemble; `None` with `reconfigEnabled`.
     pub configured: Option<Ensemble>,
+    /// The configured ensemble, if it may be newer than the one with which the server started.
+    pending_list: Option<Ensemble>,
     /// Dropping this stops the thread that reloads the keytab for other servers.
     _keytab: Option<Sender<()>>,
 }
@@ -121,7 +123,8 @@ impl Peers {
         let trusted = with_configured_servers(self.configured.as_ref(), active);
         let ids = ensemble.members.keys().copied();
         let non_members = ids.filter(|id| !trusted.members.contains_key(id));
-        self.connect_with_non_members(ensemble, non_members.collect());
+        let servers = with_pending_servers(self.pending_list.as_ref(), ensemble);
+        self.connect_with_non_members(&servers, non_members.collect());
     }
 
     fn connect_with_non_members(&self, ensemble: &Ensemble, non_members: BTreeSet<ServerId>) {
@@ -129,6 +132,15 @@ impl Peers {
         self.links.set_unconfirmed_members(non_members);
         self.links.set_ensemble(&servers);
     }
+}
+
+/// Adds the servers of the pending list to `ensemble`, because an election needs their answers.
+fn with_pending_servers(pending_list: Option<&Ensemble>, ensemble: &Ensemble) -> Ensemble {
+    let mut all = ensemble.clone();
+    for (id, member) in pending_list.iter().flat_map(|list| &list.members) {
+        all.members.entry(*id).or_insert_with(|| member.clone());
+    }
+    all
 }
 
 /// Listens for other servers and starts connecting to them.
@@ -149,11 +161,14 @@ pub fn connect(
     let events: Arc<dyn PeerEvents> = Arc::<PeerInbox>::clone(&inbox);
     let configured = member.configured.clone();
     let servers = with_configured_servers(configured.as_ref(), &member.ensemble);
+    // Without `reconfigEnabled`, the pending list is the configured one.
+    let pending_list = member.pending_list.clone().filter(|_| configured.is_none());
+    let servers = with_pending_servers(pending_list.as_ref(), &servers);
     let certificates = member.certificates.as_ref();
     let tls = certificates.map(|certificates| certificates.links());
     let links = PeerLinks::start(parameters, &servers, tls, events)?;
     if let Some(name) = &member.name {
-        links.set_identity(identity_of(name));
+        links.set_identity(fingerprint(name));
     }
     let links = Arc::new(links);
     let announcer = Arc::clone(&links);
@@ -165,6 +180,7 @@ pub fn connect(
         links,
         inbox,
         configured,
+        pending_list,
         _keytab: keytab,
     })
 }
@@ -197,11 +213,4 @@ fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
     // A new server follows the leader before it becomes a member.
     parameters.joiners = Joiners::Admitted;
     parameters
-}
-
-/// The number that represents an ensemble's name on links: its 64-bit FNV-1a hash.
-fn identity_of(name: &str) -> u64 {
-    name.bytes().fold(0xCBF2_9CE4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3)
-    })
 }

@@ -65,6 +65,7 @@ impl StoredData {
             member.ensemble = decided.ensemble;
             member.next_ensemble = decided.next_ensemble;
             member.configured = decided.configured;
+            member.pending_list = decided.pending_list;
         }
         // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;

@@ -45,13 +45,13 @@ fn a_restored_list_does_not_replace_the_active_ensemble() {
         ports[0]
     );
     let three = format!("{alone}\n{}\n{}", peer(2), peer(3));
-    // With the second list, the server would need another voter.
-    for (list, enabled) in [(&alone, true), (&three, true), (&three, false)] {
-        let lines = format!("{list}\nreconfigEnabled={enabled}");
-        let node = RunningServer::start(configured(dir.path(), &lines)).unwrap();
-        let address = ([127, 0, 0, 1], ports[0]).into();
-        await_mode(address, "leader");
-        node.stop();
+    let lines = format!("{alone}\nreconfigEnabled=true");
+    let node = RunningServer::start(configured(dir.path(), &lines)).unwrap();
+    await_mode(([127, 0, 0, 1], ports[0]).into(), "leader");
+    node.stop();
+    for enabled in [true, false] {
+        let lines = format!("{three}\nreconfigEnabled={enabled}");
+        assert_eq!(active(dir.path(), &lines).members.len(), 1);
     }
 }
 

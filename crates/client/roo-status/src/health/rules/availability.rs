@@ -6,12 +6,13 @@ use roo_units::{duration, server_list};
 use super::{Server, server_names};
 use crate::health::finding::{Finding, Severity, error, finding, note, warning};
 use crate::health::{
-    ServerReport, View, is_member, is_non_member_address, is_standalone, was_removed,
+    ServerReport, View, is_joining, is_member, is_non_member_address, is_standalone,
+    joining_learners, was_removed,
 };
 use crate::probe::{
     ProbeErrorKind, election_blocker, has_no_data, is_first_start, is_recovering_voter,
 };
-use crate::status::{Peer, Role};
+use crate::status::{Learner, Peer, Role};
 
 const LESS_REDUNDANCY: &str = "the ensemble tolerates fewer failures, or has no quorum";
 const NO_CONNECTION: &str = "without this connection, they can't elect each other or exchange data";
@@ -135,7 +136,9 @@ pub(super) fn not_serving(server: &Server<'_>) -> Option<Finding> {
         peers => format!("; it cannot reach {}", server_list(peers)),
     };
     Some(finding(
-        Severity::error_if(not_member(server).is_none()),
+        Severity::error_if(
+            not_member(server).is_none() && !is_joining(server.view.leader, server.report),
+        ),
         format!("server {name} {state}{lost_peers}"),
         "it can't accept writes",
         match is_looking {
@@ -172,6 +175,28 @@ fn election_advice(view: &View<'_>) -> String {
     }
 }
 
+/// Shows the new servers that the leader reports, even if their client addresses are unknown.
+pub(super) fn joining(view: &View<'_>) -> Vec<Finding> {
+    let describe = |learner: &Learner| {
+        let id = learner.id;
+        let consequence = "it doesn't count towards a quorum";
+        if learner.is_synced {
+            note(
+                format!("server {id} is joining, and has caught up"),
+                consequence,
+                "give it a vote with `roo member add` or `roo member replace`",
+            )
+        } else {
+            note(
+                format!("server {id} is joining, and is still receiving the data"),
+                consequence,
+                "wait until it has caught up; its log shows the progress",
+            )
+        }
+    };
+    joining_learners(view.leader).map(describe).collect()
+}
+
 fn removed_note(name: &str) -> Finding {
     note(
         format!("server {name} was removed from the ensemble"),
@@ -188,7 +213,7 @@ pub(super) fn not_member(
     if was_removed(view.ensemble, report) {
         return Some(removed_note(name));
     }
-    (!is_member(view.ensemble, report)?).then(|| {
+    (!is_member(view.ensemble, report)? && !is_joining(view.leader, report)).then(|| {
         note(
             format!(
                 "server {name} is not a member of the ensemble: it only observes, was removed, or \

@@ -182,6 +182,28 @@ pub(super) fn configured_ensemble_differs(server: &Server<'_>) -> Option<Finding
     ))
 }
 
+/// Finds the members that have started with a server list that `roo member` has replaced.
+pub(super) fn outdated_lists(view: &View<'_>) -> Vec<Finding> {
+    let outdated = view.responding().filter(|server| {
+        let status = server.status.ensemble.as_ref();
+        status.is_some_and(|it| it.is_config_outdated)
+            && is_member(view.ensemble, server.report) == Some(true)
+    });
+    let names: Vec<&str> = outdated.map(|server| server.name).collect();
+    let Some(ensemble) = view.ensemble.filter(|_| !names.is_empty()) else {
+        return Vec::new();
+    };
+    let (names, lines) = (
+        server_names(names),
+        ensemble.dynamic_file_text().replace('\n', " "),
+    );
+    vec![warning(
+        format!("{names} started with a server list that is now out of date"),
+        "a server that loses its data needs the current list to find its ensemble",
+        format!("replace the list in zoo.cfg with these lines before the next restart: {lines}"),
+    )]
+}
+
 pub(super) fn versions(view: &View<'_>) -> Vec<Finding> {
     // Apache's servers don't report their version while they have no leader.
     let known = view.responding().filter(|it| !it.status.version.is_empty());

@@ -1,0 +1,330 @@
+//! `roo member add`, `remove` and `replace`, and servers whose zoo.cfg and data disagree about the members.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use roo_proto::ensemble::Ensemble;
+use roo_testkit::cluster::{Cluster, Member};
+use roo_testkit::disk::copy_dir;
+use roo_testkit::session::{Change, Session};
+use roo_testkit::wait::{Wait, await_true, await_value};
+
+use crate::support::process::{kind, roo};
+use crate::support::{Background, Output, args};
+
+const DYNAMIC: &str = "reconfigEnabled=true";
+const SUPERUSER: &str =
+    "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+const STATIC: &str = "reconfigEnabled=false";
+
+/// Prepares five servers. The functions below take their indexes, which are one less than their ids.
+fn prepare(dir: &Path, lines: &[&str]) -> Cluster {
+    let builder = Cluster::builder(&dir.join("servers")).servers(kind(), 5);
+    builder
+        .settings(&["standaloneEnabled=false", SUPERUSER])
+        .settings(lines)
+        .prepare()
+        .unwrap()
+}
+
+fn line(member: &Member) -> String {
+    member.full_line(member.role)
+}
+
+/// Starts or restarts `servers` with a new zoo.cfg that names the servers `listed`.
+fn launch(cluster: &mut Cluster, servers: &[usize], listed: &[usize]) {
+    let list = Vec::from_iter(listed.iter().map(|at| line(&cluster[*at])));
+    for at in servers {
+        let member = &mut cluster[*at];
+        member.kill().unwrap();
+        member.create_data_dir().unwrap();
+        member.list.clone_from(&list);
+        member.launch(&[]).unwrap();
+    }
+}
+
+fn start(cluster: &mut Cluster, servers: &[usize]) {
+    launch(cluster, servers, servers);
+    cluster.settle(Wait::DEFAULT).unwrap();
+}
+
+fn command(member: &Member, words: &str) -> Command {
+    let mut command = roo();
+    command.env("ROO_AUTH", "digest:super:test");
+    command
+        .args(args(words))
+        .args(["-s", &member.address().to_string()]);
+    command
+}
+
+fn run(member: &Member, words: &str) -> Output {
+    Output::of(&mut command(member, words))
+}
+
+fn write(member: &Member, path: &str) {
+    Session::open_soon(member.address())
+        .unwrap()
+        .create(path, b"")
+        .unwrap();
+}
+
+fn read(member: &Member, path: &str) -> String {
+    let get = || Session::open(member.address())?.synced(|it| it.get(path));
+    String::from_utf8(Wait::DEFAULT.until_ok(path, get).unwrap()).unwrap()
+}
+
+/// Waits until all running servers have exactly these members.
+fn await_members(cluster: &Cluster, expected: &[usize]) {
+    let lines = Vec::from_iter(expected.iter().map(|at| line(&cluster[*at])));
+    let expected = Ensemble::parse(&lines.join("\n")).unwrap().members;
+    for member in cluster.running() {
+        let config = || read(member, "/zookeeper/config");
+        await_value("the members", config, |it| {
+            Ensemble::parse(it).unwrap().members == expected
+        });
+    }
+}
+
+#[test]
+fn servers_restored_from_before_a_growth_wait_and_catch_up() {
+    let cases = [
+        (STATIC, 1, true),
+        (STATIC, 1, false),
+        (STATIC, 3, false),
+        (DYNAMIC, 1, true),
+        (DYNAMIC, 3, false),
+    ];
+    for (mode, size, is_copy) in cases {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = prepare(dir.path(), &[mode]);
+        let all = Vec::from_iter(0..size + 2);
+        let (first, (restored, others)) = (&all[..size], all.split_at(size / 2 + 1));
+        start(&mut cluster, first);
+        write(&cluster[0], "/early");
+        await_members(&cluster, first);
+        cluster.kill_all().unwrap();
+        // The backups keep their inodes, like snapshots of volumes.
+        let backup = |at: &usize| dir.path().join(at.to_string());
+        for at in restored {
+            fs::rename(cluster[*at].data_dir(), backup(at)).unwrap();
+            copy_dir(&backup(at), cluster[*at].data_dir()).unwrap();
+        }
+        start(&mut cluster, first);
+        for at in size..all.len() {
+            launch(&mut cluster, &[at], &all);
+            run(&cluster[0], &format!("member add {}", line(&cluster[at]))).assert_code(0);
+        }
+        write(&cluster[0], "/late");
+        await_members(&cluster, &all);
+        cluster.kill_all().unwrap();
+        for at in restored {
+            let data = cluster[*at].data_dir();
+            fs::remove_dir_all(data).unwrap();
+            if is_copy {
+                copy_dir(&backup(at), data).unwrap();
+            } else {
+                fs::rename(backup(at), data).unwrap();
+            }
+        }
+
+        launch(&mut cluster, restored, &all);
+        await_true("the restored server says why it waits", || {
+            assert_eq!(cluster.find("leader"), None, "{mode}, {size}");
+            cluster[0].output().contains("zoo.cfg lists other voters")
+        });
+        launch(&mut cluster, others, &all);
+        for member in cluster.running() {
+            read(member, "/late");
+        }
+    }
+}
+
+#[test]
+fn a_server_restored_from_when_it_was_standalone_catches_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Cluster::builder(&dir.path().join("servers"));
+    let mut cluster = builder.servers(kind(), 3).prepare().unwrap();
+    launch(&mut cluster, &[0], &[]);
+    write(&cluster[0], "/early");
+    cluster[0].stop().unwrap();
+    let backup = dir.path().join("backup");
+    copy_dir(cluster[0].data_dir(), &backup).unwrap();
+    start(&mut cluster, &[0, 1, 2]);
+    write(&cluster[1], "/late");
+    cluster[0].stop().unwrap();
+    fs::remove_dir_all(cluster[0].data_dir()).unwrap();
+    fs::rename(backup, cluster[0].data_dir()).unwrap();
+    cluster[0].restart().unwrap();
+    read(&cluster[0], "/early");
+    read(&cluster[0], "/late");
+}
+
+#[test]
+fn a_single_voter_still_grows_by_an_edit_of_its_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &[]);
+    start(&mut cluster, &[0]);
+    write(&cluster[0], "/data");
+    start(&mut cluster, &[0, 1, 2]);
+    await_members(&cluster, &[0, 1, 2]);
+    read(&cluster[2], "/data");
+}
+
+#[test]
+fn a_list_from_before_a_reconfig_does_not_make_a_server_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &[DYNAMIC, "skipACL=yes"]);
+    start(&mut cluster, &[0, 1, 2]);
+    run(&cluster[0], "leader transfer 1").assert_code(0);
+    cluster.settle(Wait::DEFAULT).unwrap();
+    run(&cluster[0], "reconfig -remove 2,3").assert_code(0);
+    write(&cluster[0], "/data");
+    cluster.kill_all().unwrap();
+    launch(&mut cluster, &[0], &[0, 1, 2]);
+    read(&cluster[0], "/data");
+}
+
+#[test]
+fn old_lists_never_undo_a_replacement_but_an_edit_still_works() {
+    for id in [3, 4] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = prepare(dir.path(), &[]);
+        start(&mut cluster, &[0, 1, 2]);
+        cluster[2].stop().unwrap();
+        cluster.settle(Wait::DEFAULT).unwrap();
+        let mut session = Session::open_soon(cluster[0].address()).unwrap();
+        cluster[3].id = id;
+        let replace = format!("member replace 3 {}", line(&cluster[3]));
+        let waiting = Background::start(command(&cluster[0], &replace));
+        waiting.await_err("waiting for the new server");
+        session.create("/during", b"").unwrap();
+        launch(&mut cluster, &[3], &[0, 1, 3]);
+        waiting.ended().assert_code(0);
+        session.create("/after", b"").unwrap();
+        await_members(&cluster, &[0, 1, 3]);
+        run(&cluster[0], &replace).assert_code(0);
+        let status = run(&cluster[0], "status");
+        status.assert_out("servers 1 and 2 started with a server list that is now out of date");
+        assert!(id == 3 || !status.out.contains("server 3"), "{status:?}");
+        run(&cluster[0], "doctor").assert_out(&line(&cluster[3]));
+
+        for at in [0, 1] {
+            cluster[at].stop().unwrap();
+            cluster[at].wipe().unwrap();
+            cluster[at].restart().unwrap();
+            read(&cluster[at], "/after");
+        }
+        // These two are no quorum of the old list.
+        cluster.kill_all().unwrap();
+        for at in [0, 3] {
+            cluster[at].restart().unwrap();
+        }
+        await_members(&cluster, &[0, 1, 3]);
+        cluster[1].restart().unwrap();
+        await_members(&cluster, &[0, 1, 3]);
+        if id == 3 {
+            cluster[3].stop().unwrap();
+            cluster[2].restart().unwrap();
+            await_true("the old host stops", || {
+                cluster[2].output().contains("this server was replaced")
+            });
+            cluster[2].kill().unwrap();
+        }
+        launch(&mut cluster, &[0, 1, 3, 4], &[0, 1, 3, 4]);
+        await_members(&cluster, &[0, 1, 3, 4]);
+    }
+}
+
+#[test]
+fn a_joining_server_is_shown_and_the_leader_can_be_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &[]);
+    start(&mut cluster, &[0, 1]);
+    let mut all = vec![0, 1, 2];
+    launch(&mut cluster, &[2], &all);
+    await_value(
+        "the status",
+        || run(&cluster[0], "status"),
+        |it| it.out.contains("server 3 is joining, and has caught up"),
+    );
+    run(
+        &cluster[0],
+        &format!("--json member add {}", line(&cluster[2])),
+    )
+    .assert_all(0, &["{\"servers\":["]);
+    let leader = all.remove(cluster.await_leader().unwrap());
+    run(&cluster[0], &format!("member remove {}", leader + 1)).assert_code(0);
+    await_members(&cluster, &all);
+
+    // Once all members run with the current list, an earlier one is a request again.
+    let before = read(&cluster[all[0]], "/zookeeper/config");
+    cluster.kill_all().unwrap();
+    start(&mut cluster, &all);
+    await_true("the marks are cleared", || {
+        read(&cluster[all[0]], "/zookeeper/config") != before
+    });
+    start(&mut cluster, &[0, 1, 2]);
+    await_members(&cluster, &[0, 1, 2]);
+}
+
+#[test]
+fn strangers_and_harmful_changes_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &["admin.trustServerUser=false", "skipACL=yes"]);
+    start(&mut cluster, &[0, 1, 2]);
+    cluster[2].stop().unwrap();
+    cluster.settle(Wait::DEFAULT).unwrap();
+    let mut stranger = command(&cluster[0], "member remove 3");
+    Output::of(stranger.env("ROO_AUTH", "digest:super:guess")).refused(1, "only a superuser");
+    for (words, why) in [
+        ("remove 2", "too few voters"),
+        ("remove 9", "there is no server 9"),
+        ("replace 9 4=h:1", "there is no server 9"),
+        ("add 2=h:1", "already a voter"),
+        ("replace 2 2=h:1", "still running"),
+    ] {
+        run(&cluster[0], &format!("member {words}")).refused(1, why);
+    }
+    let mut session = Session::open_soon(cluster[0].address()).unwrap();
+    let reply = session.reconfig(&Change::joining(&line(&cluster[2])));
+    assert_ne!(reply.unwrap().error, 0);
+    run(&cluster[0], "member remove 3").assert_code(0);
+}
+
+#[test]
+fn a_host_with_another_name_joins_with_tls() {
+    for id in [3, 4] {
+        let dir = tempfile::tempdir().unwrap();
+        for words in ["cert ca", "cert server 127.0.0.1", "cert server localhost"] {
+            Output::of(roo().args(args(words)).current_dir(&dir)).assert_code(0);
+        }
+        let store = |kind: &str, name: &str| {
+            format!(
+                "ssl.quorum.{kind}Store.location={}/{name}.pem",
+                dir.path().display()
+            )
+        };
+        let (trust, key) = (store("trust", "ca"), store("key", "server-127.0.0.1"));
+        let mut cluster = prepare(dir.path(), &["sslQuorum=true", &trust, &key]);
+        start(&mut cluster, &[0, 1, 2]);
+        write(&cluster[0], "/data");
+        cluster[2].stop().unwrap();
+        cluster.settle(Wait::DEFAULT).unwrap();
+
+        cluster[3].id = id;
+        let new = line(&cluster[3]).replacen("127.0.0.1", "localhost", 1);
+        cluster[3].list = vec![line(&cluster[0]), line(&cluster[1]), new.clone()];
+        cluster[3].settings.pop();
+        cluster[3].create_data_dir().unwrap();
+        cluster[3]
+            .launch(&[&store("key", "server-localhost")])
+            .unwrap();
+        await_true("the refusal names the command", || {
+            cluster[3].output().contains("roo member replace")
+        });
+        run(&cluster[0], &format!("member replace 3 {new}")).assert_code(0);
+        cluster[1].kill().unwrap();
+        read(&cluster[3], "/data");
+    }
+}

@@ -1,0 +1,64 @@
+//! Adds, removes and replaces members for `roo member`. Zab plans the steps.
+
+use roo_proto::ensemble::{Member, parse_member};
+use roo_proto::ids::ServerId;
+use roo_replica::event::Event;
+use roo_status::responses::MemberProgress;
+use roo_zab::{MemberChange, MemberStep};
+
+use super::{Context, Reply};
+use crate::client::administration::Call;
+use crate::shared::inbox::Input;
+
+/// Takes the next step of the change in the arguments `remove` (an id) and `add` (`ID=SPEC`), without
+/// waiting for it. The caller repeats the command until it's done.
+pub(in crate::admin) fn change(context: &mut Context, call: &Call) -> Result<Reply, String> {
+    let admin = &context.admin;
+    let config = admin.config.ensemble.as_ref();
+    let min_voters = config
+        .ok_or("a standalone server has no members")?
+        .fewest_voters();
+    let change = MemberChange {
+        remove: call.arguments.get("remove").map(parse_id).transpose()?,
+        add: call.arguments.get("add").map(parse_line).transpose()?,
+    };
+    let event = Event::MemberChangeRequested(Box::new(change.clone()));
+    let planned = admin.query(move |replica| {
+        let zab = replica.zab()?;
+        Some((
+            zab.plan_member_change(&change, min_voters),
+            zab.ensemble().dynamic_file_text(),
+        ))
+    });
+    let progress = match planned.flatten() {
+        Some((MemberStep::Refuse(why), _)) => {
+            return Err(format!("cannot change the members: {why}"));
+        }
+        Some((MemberStep::Propose(_), _)) => {
+            admin.shared.inbox.push(Input::Event(event));
+            MemberProgress::Retry
+        }
+        Some((MemberStep::Retry, _)) | None => MemberProgress::Retry,
+        Some((MemberStep::NotLeader, _)) => MemberProgress::NotLeader,
+        Some((MemberStep::AwaitConnection, _)) => MemberProgress::Connecting,
+        Some((MemberStep::AwaitSync, _)) => MemberProgress::Syncing,
+        Some((MemberStep::Done, servers)) => MemberProgress::Done {
+            servers,
+            is_static: !admin.config.reconfig_enabled,
+        },
+    };
+    Reply::json(&progress)
+}
+
+fn parse_id(text: &str) -> Result<ServerId, String> {
+    let id = text.parse().ok().filter(|id| *id >= 0).map(ServerId);
+    id.ok_or_else(|| format!("{}: not a server's id", text.escape_debug()))
+}
+
+fn parse_line(text: &str) -> Result<(ServerId, Member), String> {
+    let (id, line) = text.split_once('=').ok_or("add: expected ID=SPEC")?;
+    Ok((
+        parse_id(id)?,
+        parse_member(line).map_err(|error| error.to_string())?,
+    ))
+}
