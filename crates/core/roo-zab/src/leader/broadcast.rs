@@ -67,12 +67,15 @@ impl Leader {
     /// If the ensemble changes from A to B to C, such a learner would store A as active and C as
     /// proposed. After a crash it would use quorums of A and C, which needn't overlap with those of
     /// B.
+    ///
+    /// It also drops those that may still get a snapshot. That could contain the transaction, and only
+    /// a new LEADERINFO tells them its ensemble before they install it.
     fn drop_learners_with_old_ensemble(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         let active = server.membership.active.version;
         self.learners.retain(|link, learner| {
             let is_outdated = learner
                 .announced_version
-                .is_some_and(|version| version < active);
+                .is_some_and(|version| version < active || !learner.receives_broadcasts());
             let stays = learner.is_synced() || !is_outdated;
             if !stays {
                 let (link, why) = (*link, CloseReason::Reconfigured);

@@ -4,10 +4,10 @@ use std::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{World, config, ensemble, notified, recovered, started, zxids};
-use crate::effect::LinkEffect;
+use super::harness::{World, config, ensemble, follower_info, notified, recovered, started, zxids};
+use crate::effect::{CloseReason, LinkEffect};
 use crate::message::{LinkId, NO_VOTE, PeerState};
-use crate::{Effect, Event, Role};
+use crate::{Effect, Event, Proposal, Role};
 
 fn world(voters: &[i64]) -> World {
     World::started(config(NO_VOTE), voters, &[])
@@ -247,6 +247,28 @@ fn a_server_that_only_votes_in_a_proposed_ensemble_is_not_made_the_leader() {
     world.handle(leader, Event::TransferLeadership { to: ServerId(4) });
     world.settle();
     assert!(matches!(world.zab(leader).role(), Role::Leading { .. }));
+}
+
+#[test]
+fn a_learner_reconnects_if_its_snapshot_could_hide_a_new_ensemble() {
+    let (world, leader) = with_newcomer();
+    let (mut zab, mut effects) = (world.zab(leader).clone(), Vec::new());
+    let (link, peer, message) = (LinkId(999), ServerId(5), follower_info(0));
+    let zxid = zab.next_zxid().unwrap();
+    let proposal = Proposal {
+        zxid,
+        txn: "reconfig".into(),
+        ensemble: Some(ensemble(zxid.0, &[1, 2, 3, 4], &[])),
+    };
+    for event in [
+        Event::LinkAccepted { link, peer },
+        Event::Received { link, message },
+        Event::Propose { proposal },
+    ] {
+        zab.handle(zab.server.now, event, &mut effects);
+    }
+    let why = CloseReason::Reconfigured;
+    assert!(effects.contains(&Effect::Link(LinkEffect::Close { link, why })));
 }
 
 #[test]
