@@ -113,7 +113,10 @@ pub fn run(
     let (servers, is_static) = connect::block_on(change(remove, add.as_deref(), &connect))?;
     let mut text = format!("The ensemble now has these members:\n{servers}");
     if is_static {
-        text.push_str("\nCopy these lines to every zoo.cfg. No restart is needed.");
+        text.push_str(
+            "\nCopy these lines to every zoo.cfg now; no restart is needed. With the old list, a \
+             server that loses its data can start a second ensemble.",
+        );
     }
     let lines: Vec<&str> = servers.lines().collect();
     Output::new(json || options.json).result(text, &json!({ "servers": lines }))

@@ -36,7 +36,7 @@ impl Election {
     /// The voters of the pending list that keep this server from voting for a candidate whose
     /// history ends at `last`.
     ///
-    /// A quorum of the list must have no leader, and know no change of the ensemble that both this
+    /// A quorum of the list must have no leader, and none may know a change that both this
     /// server and the candidate have missed. A recovering server needs all voters of the list,
     /// because any of them may be the only one that remembers the change.
     pub(crate) fn awaited_listed_voters(&self, last: Zxid, server: &Server) -> Vec<ServerId> {
@@ -50,8 +50,9 @@ impl Election {
             let version = self.tally.listed_voters.get(&id);
             id == server.me() || version.is_some_and(|it| *it <= known)
         };
+        let is_current = self.tally.listed_voters.values().all(|it| *it <= known);
         if list.has_same_quorums(active)
-            || (server.recovering().is_none() && is_quorum(&list, agrees))
+            || (server.recovering().is_none() && is_current && is_quorum(&list, agrees))
             || server.injected_bugs.has(Bug::IgnoredPendingList)
         {
             return Vec::new();
