@@ -255,9 +255,14 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Store(StoreBug::DiscardedFiles),
     },
     KnownBug {
-        name: "reused cluster id",
-        what: "emptied servers keep their cluster id, so the only copy of the data looks outdated and is deleted",
-        place: BugLocation::Store(StoreBug::ReusedClusterId),
+        name: "ignored lineage",
+        what: "a learner compares only zxids, which servers that were rolled back have used again",
+        place: BugLocation::Zab(Bug::IgnoredLineage),
+    },
+    KnownBug {
+        name: "revived timeline",
+        what: "a server that returns with a later epoch replaces the history that the ensemble serves",
+        place: BugLocation::Zab(Bug::RevivedTimeline),
     },
     KnownBug {
         name: "overtaken proposals",
@@ -292,9 +297,8 @@ fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
     let sound = options(place, seed);
     let run = match place {
         BugLocation::Zab(Bug::IgnoredPendingList | Bug::ObeyedOutdatedLists) => members::run,
-        BugLocation::Store(StoreBug::DiscardedFiles | StoreBug::ReusedClusterId) => {
-            lost_majority::run
-        }
+        BugLocation::Store(StoreBug::DiscardedFiles)
+        | BugLocation::Zab(Bug::IgnoredLineage | Bug::RevivedTimeline) => lost_majority::run,
         _ => run,
     };
     let mut broken = sound.clone();
@@ -449,6 +453,9 @@ fn storage_options(place: BugLocation, plain: Options) -> Options {
             partitions: 3_000,
             ..restless
         },
+        BugLocation::Zab(Bug::IgnoredLineage | Bug::RevivedTimeline) => {
+            lost_majority::options(plain.seed)
+        }
         BugLocation::Store(bug) => node_options(bug, plain),
         _ => plain,
     }
@@ -469,7 +476,7 @@ fn node_options(bug: StoreBug, plain: Options) -> Options {
             disk_failures: 800,
             ..plain
         },
-        StoreBug::DiscardedFiles | StoreBug::ReusedClusterId => Options {
+        StoreBug::DiscardedFiles => Options {
             force_snapshot_sync: true,
             ..lost_majority::options(plain.seed)
         },

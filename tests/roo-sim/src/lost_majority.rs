@@ -1,15 +1,16 @@
-//! An operator empties two of three servers and declares them new, while the third is down. They begin
-//! a second history. When the third returns, it has the only copy of the first one.
+//! While one of three servers is down, an operator empties the other two and declares them new, or
+//! reverts their disks. They begin a second history, with the same epochs and zxids. When the third
+//! returns, it has the only copy of the first one.
 //!
-//! The protocol can't reconcile the two. But all servers must end up serving the same history, and no
-//! acknowledged write of either may disappear from all disks, even if servers crash meanwhile.
+//! The protocol can't reconcile the two. But all servers must end up serving one of them unmixed, and
+//! the other's acknowledged writes must be reported and kept, even if servers crash meanwhile.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::log::reader::FileReader;
 use roo_store::recovery::Loader;
+use roo_store::replaced_files::lost_directories;
 use roo_store::sim_disk::SimDisk;
 
 use crate::damage::DiskHealth;
@@ -42,38 +43,73 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
             let cluster_id = world.servers[survivor].storage.host.cluster_id.as_ref();
             serves(world) && cluster_id.is_some_and(|it| it.is_settled())
         };
-        let mut acknowledged = write(&mut world, is_settled);
-        acknowledged.retain(|entry| world.servers[survivor].durable.contains(entry));
-        empty_all_but(&mut world, survivor);
-        acknowledged.extend(write(&mut world, |_| true));
+        let mut old = write(&mut world, is_settled);
+        let copies = world.rng.chance(500).then(|| copy_disks(&mut world));
+        for _ in 0..world.rng.between(1, 3) {
+            if world.rng.chance(600) {
+                (0..3).for_each(|server| world.crash(server));
+                world.calm();
+            }
+            old = write(&mut world, serves);
+        }
+        old.retain(|entry| world.servers[survivor].durable.contains(entry));
+        reset_all_but(&mut world, survivor, copies.as_deref());
+        let new = write(&mut world, |_| true);
         world.servers[survivor].back_at = 0;
         world.start(survivor);
-        world.is_stormy = true;
-        world.schedule_faults();
+        let has_faults = world.rng.chance(700);
+        if has_faults {
+            world.is_stormy = true;
+            world.schedule_faults();
+        }
         world.options.duration_ms = world.now / 1000 + 2_000;
         storm_and_calm(&mut world);
-        check(&mut world, &acknowledged);
+        check(&mut world, &old, &new);
+        // In an election that a fault causes, the history with the later position wins.
+        if !has_faults && !world.servers[survivor].applied.starts_with(&new) {
+            world.break_rule(
+                "served history",
+                "the returning server has replaced it".to_owned(),
+            );
+        }
         world
     })
 }
 
-/// Runs until a leader has committed some writes and `is_done` holds. Returns that leader's history.
+/// Runs until a leader has committed some more writes, `is_done` holds, and the servers have recorded
+/// their commit marks. Returns that leader's history.
 fn write(world: &mut World, is_done: impl Fn(&World) -> bool) -> Vec<Entry> {
-    let (count, deadline) = (1 + world.rng.index(60), world.now + 600_000_000);
+    let (count, deadline) = (1 + world.rng.index(30), world.now + 600_000_000);
+    let mut before = None;
     while !world.has_ended() && world.now < deadline {
         world.run_until(world.now + 20_000);
-        let applied = world.leader().map(|leader| &world.servers[leader].applied);
-        if let Some(applied) = applied.filter(|it| it.len() >= count && is_done(world)) {
-            return applied.clone();
+        let Some(applied) = world.leader().map(|leader| &world.servers[leader].applied) else {
+            continue;
+        };
+        if applied.len() >= *before.get_or_insert(applied.len()) + count && is_done(world) {
+            let applied = applied.clone();
+            world.run_until(world.now + 2_000 * world.options.tick_ms);
+            return applied;
         }
     }
     world.break_rule("liveness", "nothing is written without faults".to_owned());
     Vec::new()
 }
 
-/// Stops all servers, and starts all but one without data. The operator removes either their whole
-/// directories, or only `version-2`.
-fn empty_all_but(world: &mut World, survivor: usize) {
+/// Takes a snapshot of every disk. Only commit marks may reveal that a quorum was reverted, and a power
+/// failure can undo them, so there is none from here on.
+fn copy_disks(world: &mut World) -> Vec<SimDisk> {
+    world.options.kills = 1_000;
+    world
+        .servers
+        .iter()
+        .map(|it| it.storage.host.disk.after_kill())
+        .collect()
+}
+
+/// Stops all servers, and starts all but one from `copies`, or else without data. The operator then
+/// removes either their whole directories, or only `version-2`.
+fn reset_all_but(world: &mut World, survivor: usize, copies: Option<&[SimDisk]>) {
     world.has_two_histories = true;
     world.servers[survivor].back_at = u64::MAX;
     let keeps_small_files = world.rng.chance(500);
@@ -82,6 +118,12 @@ fn empty_all_but(world: &mut World, survivor: usize) {
     }
     for server in (0..world.servers.len()).filter(|it| *it != survivor) {
         let process = &mut world.servers[server];
+        if let Some(copies) = copies {
+            process.storage.host.disk = copies[server].after_kill();
+            (process.health.is_damaged, process.health.is_rolled_back) = (true, true);
+            world.start(server);
+            continue;
+        }
         let disk = &process.storage.host.disk;
         for (path, _) in disk.files() {
             if !keeps_small_files || path.starts_with(data_dir().logs) {
@@ -95,13 +137,23 @@ fn empty_all_but(world: &mut World, survivor: usize) {
     }
 }
 
-fn check(world: &mut World, acknowledged: &[Entry]) {
+fn check(world: &mut World, old: &[Entry], new: &[Entry]) {
+    let served = BTreeSet::from_iter(world.servers[0].applied.iter().copied());
     let disks = world.servers.iter().map(|it| &it.storage.host.disk);
-    let stored: BTreeSet<Entry> = disks.flat_map(entries_on).collect();
-    if let Some(entry) = acknowledged.iter().find(|it| !stored.contains(it)) {
+    let reported: BTreeSet<Entry> = disks.flat_map(lost_entries).collect();
+    let is_missing = |entry: &&Entry| !served.contains(entry) && !reported.contains(entry);
+    if let Some(entry) = old.iter().chain(new).find(is_missing) {
+        let what = format!("{entry:?} was acknowledged, and is neither served nor kept as lost");
+        world.break_rule("last copy", what);
+    }
+    if let Some(at) = fork(old, new)
+        && [old, new]
+            .iter()
+            .all(|history| history[at..].iter().any(|it| served.contains(it)))
+    {
         world.break_rule(
-            "last copy",
-            format!("{entry:?} was acknowledged, and is in no file"),
+            "one history",
+            "writes of both histories are served".to_owned(),
         );
     }
     let differ = |pair: &[Process]| fork(&pair[0].applied, &pair[1].applied).is_some();
@@ -113,11 +165,10 @@ fn check(world: &mut World, acknowledged: &[Entry]) {
     }
 }
 
-/// The transactions in all logs and snapshots of a disk, including those that were moved aside.
-fn entries_on(disk: &SimDisk) -> Vec<Entry> {
-    let (files, mut entries) = (disk.files(), Vec::new());
-    let dirs: BTreeSet<&Path> = files.iter().filter_map(|(path, _)| path.parent()).collect();
-    for dir in dirs {
+/// The transactions in the directories that raise the alert about lost writes.
+fn lost_entries(disk: &SimDisk) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for dir in &lost_directories(disk, &data_dir().logs) {
         for snapshot in list_snapshots(disk, dir).unwrap_or_default() {
             let mut loaded = LoadedHistory::default();
             if loaded.load_snapshot(disk, &snapshot).is_ok() {

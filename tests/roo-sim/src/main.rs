@@ -60,7 +60,7 @@ struct Arguments {
     /// Run a standalone server
     #[arg(long)]
     standalone: bool,
-    /// Let two emptied servers begin a second history, and check that the third keeps the first
+    /// Let two reset servers begin a second history, and check that the third keeps the first
     #[arg(long)]
     lost_majority: bool,
     /// Make each known mistake of users in turn, and report the first seed that reveals it

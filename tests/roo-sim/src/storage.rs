@@ -229,6 +229,7 @@ impl Storage {
             now: self.host.now,
             directory_ids: [rng.next_u64(), rng.next_u64()],
             empty_cluster_id: rng.next_u64(),
+            epoch_token: rng.next_u64(),
         };
         let mut loaded = LoadedHistory {
             state: self.initial.clone(),

@@ -6,6 +6,7 @@
 mod changes;
 pub(crate) mod json;
 mod log;
+mod lost;
 mod snapshot;
 mod state;
 pub(crate) mod text;
@@ -58,6 +59,11 @@ enum LogAction {
   roo log show /app/config --at '10m ago'  the last change before, and the next
   roo log show -r /app --at 14:00..14:10   everything below /app")]
     Show(Box<changes::ShowArguments>),
+    /// Print the writes that this server had, and that its ensemble has given up.
+    ///
+    /// They are in the directories version-2.lost-DATE. The last few may never have been
+    /// acknowledged. `roo restore` brings their data back.
+    Lost(lost::LostArguments),
 }
 
 /// Arguments of `roo snapshot`.
@@ -120,6 +126,7 @@ pub fn logs(arguments: &LogArguments) -> Result<(), Failure> {
             log::check(&path, snapshot.as_deref(), &mut report(target, out)?)
         }
         LogAction::Show(arguments) => arguments.run(out),
+        LogAction::Lost(arguments) => arguments.run(out),
     })
 }
 

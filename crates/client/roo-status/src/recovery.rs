@@ -65,5 +65,6 @@ pub const fn explain(cause: Cause) -> &'static str {
         Cause::Damage => "its files are damaged",
         Cause::Unverified => "it can't verify that its log has no gap",
         Cause::Divergence => "its data differs from that of most other servers",
+        Cause::Abandoned => "the ensemble has continued without its latest writes",
     }
 }

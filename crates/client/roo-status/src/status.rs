@@ -209,6 +209,21 @@ pub struct EnsembleStatus {
     pub peers: Vec<Peer>,
     /// Set if there has been no leader for a while because voters are recovering.
     pub waiting: Option<Waiting>,
+    /// Where the current timeline began, if the server still remembers that.
+    pub timeline: Option<Timeline>,
+}
+
+/// The start of a timeline; see [`roo_proto::lineage::Branch`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Timeline {
+    /// The [`roo_proto::lineage::Branch::name`].
+    pub cause: String,
+    /// The timeline's first epoch.
+    pub epoch: u32,
+    /// The last zxid that it shares with the previous timeline.
+    #[serde(with = "zxid")]
+    pub after: Option<Zxid>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -239,6 +254,8 @@ pub struct Peer {
     pub client_port: Option<u16>,
     pub secure_client_port: Option<u16>,
     pub refusal: Option<Refusal>,
+    /// Whether its data, at the last contact, had begun independently of this server's.
+    pub has_other_history: bool,
 }
 
 /// Why one of two servers has refused the other.

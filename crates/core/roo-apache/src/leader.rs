@@ -184,6 +184,7 @@ impl LeaderTranslator {
             }
             Message::FollowerInfo { .. }
             | Message::AckEpoch { .. }
+            | Message::Lineage { .. }
             | Message::Fetch { .. }
             | Message::Ack { .. }
             | Message::Pong { .. } => return Err(TranslationError::Untranslatable),

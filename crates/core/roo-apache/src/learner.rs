@@ -307,6 +307,7 @@ impl LearnerTranslator {
                 encode_packet(PacketKind::Ping, zxid, Some(touched_sessions), out);
             }
             Message::LeaderInfo { .. }
+            | Message::Lineage { .. }
             | Message::Fetch { .. }
             | Message::Diff { .. }
             | Message::Trunc { .. }

@@ -18,6 +18,7 @@
 //! - [`ensemble`][]: the servers of an ensemble
 //! - [`quorum`][]: what the servers of an Apache ensemble send to each other
 //! - [`recovery`][]: the state of a server that can't trust its files
+//! - [`lineage`][]: whether one server's history contains another's
 //! - [`properties`][]: the syntax of configuration files
 //! - [`chunk_pool`][]: memory for short-lived buffers
 //! - [`feature`][]: the error for a Cargo feature that a build doesn't have
@@ -44,6 +45,7 @@ pub mod frame;
 pub mod ids;
 pub mod jute;
 pub mod keeper;
+pub mod lineage;
 pub mod op_code;
 pub mod pages;
 pub mod path;

@@ -51,6 +51,12 @@ impl Recovering {
         highest_known_position: Position::of(Zxid::ZERO),
     };
 
+    /// The state of a server that has given up its history for a snapshot from another timeline.
+    pub const OTHER_TIMELINE: Self = Self {
+        cause: Cause::OldSnapshot,
+        ..Self::EMPTY
+    };
+
     /// Merges this state with an earlier one, keeping the more serious cause and the higher
     /// position.
     #[must_use]
@@ -86,10 +92,13 @@ pub enum Cause {
     Unverified,
     /// The server's tree differs from the one that a quorum agrees on.
     Divergence,
+    /// The ensemble has committed writes on another timeline. It's only kept in memory: after a
+    /// restart, the leader's lineage shows it again.
+    Abandoned,
 }
 
 impl Cause {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Empty,
         Self::OldSnapshot,
         Self::Outdated,
@@ -99,6 +108,7 @@ impl Cause {
         Self::Damage,
         Self::Unverified,
         Self::Divergence,
+        Self::Abandoned,
     ];
 
     /// The name in files, logs and the server's status.
@@ -114,6 +124,7 @@ impl Cause {
             Self::Damage => "damage",
             Self::Unverified => "unverified",
             Self::Divergence => "divergence",
+            Self::Abandoned => "abandoned",
         }
     }
 
@@ -133,7 +144,7 @@ impl Cause {
     /// the leader must replace it.
     #[must_use]
     pub const fn needs_snapshot(self) -> bool {
-        matches!(self, Self::Unverified | Self::Divergence)
+        matches!(self, Self::Unverified | Self::Divergence | Self::Abandoned)
     }
 }
 

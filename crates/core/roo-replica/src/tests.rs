@@ -24,6 +24,7 @@ use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, WallTime, Zxid};
 use roo_proto::jute;
+use roo_proto::lineage::Lineage;
 use roo_proto::op_code;
 use roo_proto::recovery::WitnessedZxids;
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
@@ -127,6 +128,8 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         applied: Zxid::ZERO,
         unapplied: Vec::new(),
         commit_mark: Zxid::ZERO,
+        lineage: Lineage::default(),
+        epoch_token: 0,
         ensemble: ensemble(),
         next_ensemble: None,
         recovering: None,

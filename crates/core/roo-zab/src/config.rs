@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Recovering, WitnessedZxids};
 
 use crate::message::Proposal;
@@ -107,6 +108,11 @@ pub struct RecoveredState {
     pub unapplied: Vec<Proposal>,
     /// The history is known to be committed up to here; at most `applied`.
     pub commit_mark: Zxid,
+    /// The ancestry of the history.
+    pub lineage: Lineage,
+    /// The token of the epochs that this process leads. It must be a new random number at every
+    /// start, because a server whose disk was rolled back can lead the same epoch again.
+    pub epoch_token: u64,
     /// The active ensemble.
     pub ensemble: Arc<Ensemble>,
     /// An ensemble that was proposed and may not have been activated (`.dynamic.next`).

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
+use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Cause, Position, Recovering, snapshot_may_lose_records};
 
 use crate::config::{Config, RecoveredState};
@@ -17,7 +18,7 @@ use crate::effect::{Effect, FileEffect};
 use crate::event::EpochKind;
 use crate::history::Window;
 use crate::injected_bugs::{Bug, InjectedBugs};
-use crate::message::{LinkId, Proposal};
+use crate::message::{LinkId, Message, Proposal};
 
 /// The backlog of unsynced records is measured in chunks of this many bytes.
 const CHUNK_BYTES: usize = 8 << 20;
@@ -27,6 +28,11 @@ const CHUNK_BYTES: usize = 8 << 20;
 pub(crate) struct Log {
     /// The newest records, in memory. It always contains all records after `delivered`.
     pub(crate) window: Window,
+    /// The ancestry of the history. It may go beyond the last record, and may lack epochs, but it
+    /// never has the wrong token for a record.
+    pub(crate) lineage: Lineage,
+    /// Whether `lineage` has changed since the current epoch was last written.
+    pub(crate) has_new_lineage: bool,
     /// The last durable record; at most [`Self::last`]. Nothing later may be acknowledged.
     pub(crate) durable: Zxid,
     /// The last record that is known to be committed, or that was loaded as part of the state; at
@@ -44,8 +50,8 @@ pub(crate) struct Log {
     /// The durable `acceptedEpoch`: this server has promised to acknowledge nothing in an earlier
     /// epoch. It never decreases.
     pub(crate) accepted_epoch: u32,
-    /// The durable `currentEpoch`: this server has that epoch's initial history. It never
-    /// decreases.
+    /// The durable `currentEpoch`: this server has that epoch's initial history. It only
+    /// decreases when a snapshot from another timeline is installed.
     pub(crate) current_epoch: u32,
     /// Set while this server may have lost records or promises. Only adopting an epoch clears it.
     pub(crate) recovering: Option<Recovering>,
@@ -57,8 +63,8 @@ pub(crate) struct Log {
     pending_epoch_writes: BTreeSet<(EpochKind, u32)>,
     /// While the log is being truncated: the last zxid to keep.
     truncating: Option<Zxid>,
-    /// While a snapshot is being installed: the link on which it arrives.
-    installing: Option<LinkId>,
+    /// While a snapshot is being installed: its lineage, and how the old history relates to it.
+    installing: Option<(Lineage, Ancestry)>,
     /// The last zxid of each complete chunk of [`CHUNK_BYTES`] that isn't durable yet.
     unsynced_chunk_ends: VecDeque<Zxid>,
     /// The bytes appended since the last complete chunk.
@@ -74,6 +80,8 @@ impl Log {
         Self {
             durable: window.last(),
             window,
+            lineage: recovered.lineage.clone(),
+            has_new_lineage: false,
             committed: recovered.applied,
             commit_mark: recovered.commit_mark,
             delivered: recovered.applied,
@@ -95,11 +103,50 @@ impl Log {
         self.window.last()
     }
 
+    /// How up to date this server is. An abandoned history counts for nothing.
     pub(crate) fn position(&self) -> Position {
+        if self.is_abandoned() {
+            return Position::default();
+        }
         Position {
             epoch: self.current_epoch,
             zxid: self.last(),
         }
+    }
+
+    /// Whether the ensemble is known to have continued on another timeline.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.recovering
+            .is_some_and(|it| it.cause == Cause::Abandoned)
+    }
+
+    /// Makes this server vote like an empty one, until a leader's snapshot replaces its history.
+    pub(crate) const fn abandon(&mut self) {
+        self.recovering = Some(Recovering {
+            cause: Cause::Abandoned,
+            ..Recovering::EMPTY
+        });
+    }
+
+    /// Adopts the lineage of a history that contains this server's.
+    pub(crate) fn continue_with(&mut self, lineage: Lineage, effects: &mut Vec<Effect>) {
+        if lineage != self.lineage && !lineage.epochs().is_empty() {
+            (self.lineage, self.has_new_lineage) = (lineage.clone(), true);
+            effects.push(Effect::File(FileEffect::StageLineage(lineage)));
+        }
+    }
+
+    /// The last record that is known to be committed. Its counter is 0 if there is none.
+    pub(crate) fn last_commit(&self) -> Zxid {
+        self.lineage.last_record(self.commit_mark)
+    }
+
+    pub(crate) fn send_lineage(&self, link: LinkId, effects: &mut Vec<Effect>) {
+        let message = Message::Lineage {
+            lineage: self.lineage.clone(),
+            commit_mark: self.last_commit(),
+        };
+        effects.push(Effect::Send { link, message });
     }
 
     /// Whether the history may be wrong, so that only a snapshot can repair it.
@@ -114,7 +161,9 @@ impl Log {
             .recovering
             .map(|it| it.highest_known_position)
             .unwrap_or_default();
-        !self.is_forced && self.position().max(highest_known) < Position::of(witnessed)
+        !self.is_forced
+            && !self.is_abandoned()
+            && self.position().max(highest_known) < Position::of(witnessed)
     }
 
     /// Marks this server as recovering, in memory and on disk, until it adopts an epoch.
@@ -266,18 +315,34 @@ impl Log {
         self.truncating = None;
     }
 
-    pub(crate) fn install(&mut self, link: LinkId, zxid: Zxid, effects: &mut Vec<Effect>) {
+    pub(crate) fn install(
+        &mut self,
+        link: LinkId,
+        zxid: Zxid,
+        lineage: Lineage,
+        ancestry: Ancestry,
+        effects: &mut Vec<Effect>,
+    ) {
         assert!(self.installing.is_none(), "a second snapshot");
-        self.installing = Some(link);
+        self.installing = Some((lineage.clone(), ancestry));
+        effects.push(Effect::File(FileEffect::ExpectSnapshot {
+            lineage,
+            ancestry,
+        }));
         effects.push(Effect::InstallSnapshot { link, zxid });
     }
 
     /// The snapshot has replaced log and state. `proposed` is the version of the proposed ensemble.
     pub(crate) fn on_installed(&mut self, zxid: Zxid, proposed: Option<i64>) {
-        self.installing = None;
+        let (lineage, ancestry) = self.installing.take().unwrap_or_default();
+        self.lineage = lineage;
         // The snapshot may lack records that this server has acknowledged. If the leader fails
         // before it sends them again, this server must not vote as if it had never had them.
-        if snapshot_may_lose_records(zxid, self.last(), proposed) {
+        if ancestry.diverged_after().is_some() {
+            // Positions on the old timeline mean nothing on the new one.
+            self.current_epoch = 0;
+            self.recovering = Some(Recovering::OTHER_TIMELINE);
+        } else if snapshot_may_lose_records(zxid, self.last(), proposed) {
             self.enter_recovery(Recovering {
                 cause: Cause::OldSnapshot,
                 highest_known_position: self.position(),
@@ -307,6 +372,7 @@ impl Log {
     ) {
         self.pending_epoch_writes.insert((which, epoch));
         self.is_adopting_epoch |= which == EpochKind::Current;
+        self.has_new_lineage &= which != EpochKind::Current;
         effects.push(Effect::File(FileEffect::PersistEpoch { which, epoch }));
     }
 

@@ -5,6 +5,7 @@ use core::fmt;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Recovering, WitnessedZxids};
 
 use crate::event::EpochKind;
@@ -52,8 +53,8 @@ pub enum CloseReason {
     Gap,
     /// The learner can't truncate its log as the leader demands, and reconnects for a snapshot.
     NeedsSnapshot,
-    /// The leader demands a truncation of committed records, so acknowledged writes have been lost.
-    /// The learner reconnects for a snapshot.
+    /// The leader lacks records that may have been acknowledged. The learner reconnects for a
+    /// snapshot.
     LostCommits,
     /// The same peer has opened a newer link.
     Replaced,
@@ -102,7 +103,7 @@ impl fmt::Display for CloseReason {
             Self::ConfigAhead => "it has a newer list of servers",
             Self::Gap => "a write is missing",
             Self::NeedsSnapshot => "this server needs a snapshot",
-            Self::LostCommits => "it lacks writes that were acknowledged",
+            Self::LostCommits => "it lacks writes that may have been acknowledged",
             Self::Replaced => "it has opened a new one",
             Self::StillConnected => "it is already connected",
             Self::TooManyRequests => "it sent too many requests at once",
@@ -197,6 +198,16 @@ pub enum FileEffect {
         which: EpochKind,
         /// The new value of the file.
         epoch: u32,
+    },
+    /// The history continues with this lineage. Write it with the next current epoch, or before the
+    /// first record of an epoch, whichever comes first.
+    StageLineage(Lineage),
+    /// Describes the snapshot of the [`Effect::InstallSnapshot`] that follows. Writes nothing.
+    ExpectSnapshot {
+        /// The lineage to store with the snapshot.
+        lineage: Lineage,
+        /// Decides whether the replaced files are deleted, kept for a while, or reported as lost.
+        ancestry: Ancestry,
     },
     /// Persist that this server is recovering: it may have lost data, and counts towards no quorum.
     BeginRecovery(Recovering),

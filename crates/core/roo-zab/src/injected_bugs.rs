@@ -62,6 +62,10 @@ pub enum Bug {
     /// A learner that can't truncate its log rejects a snapshot that is older than the zxid in
     /// TRUNC, and keeps asking for another one.
     RefusedSnapshot,
+    /// A learner compares only zxids with its leader, and not the lineages.
+    IgnoredLineage,
+    /// A server that returns with a later epoch of an abandoned timeline stands for election.
+    RevivedTimeline,
 }
 
 /// The server's bug, if any.

@@ -29,6 +29,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::lineage::Branch;
 
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
@@ -84,6 +85,8 @@ pub(crate) struct Leader {
     /// durable as the accepted epoch before it's sent to a learner, so that a restart can't choose
     /// it again, and as the current epoch before anything is proposed.
     pub(crate) epoch: u32,
+    /// Set if `epoch` begins a new timeline.
+    branch: Option<Branch>,
     /// The connected learners, with at most one link per server.
     learners: BTreeMap<LinkId, LearnerLink>,
     /// Voters that have voted for another server since this one was elected.
@@ -124,6 +127,7 @@ impl Leader {
         let mut leader = Self {
             stage: LeaderStage::AwaitEpochQuorum,
             epoch: 0,
+            branch: None,
             learners: BTreeMap::new(),
             lost_voters: BTreeSet::new(),
             has_seen_election: false,
@@ -242,6 +246,10 @@ impl Leader {
                 },
                 LearnerStep::AwaitAckEpoch,
             ) => self.on_ack_epoch(link, current_epoch, last_zxid, server, effects),
+            (Message::Lineage { lineage, .. }, LearnerStep::Fetching) => {
+                server.log.continue_with(lineage, effects);
+                NextRole::Stay
+            }
             (Message::Proposal(record), LearnerStep::Fetching) => {
                 self.on_fetched(link, record, server, effects)
             }

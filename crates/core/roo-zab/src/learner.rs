@@ -11,6 +11,7 @@
 
 mod discovery;
 mod following;
+mod lineage;
 mod synchronisation;
 
 use alloc::collections::VecDeque;
@@ -19,6 +20,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::lineage::Lineage;
 
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::event::EpochKind;
@@ -114,6 +116,10 @@ pub(crate) struct Learner {
     sync_point: Zxid,
     /// Whether this server can't truncate its history as the leader has demanded.
     cannot_truncate: bool,
+    /// The zxid in a TRUNC below the commit mark. With Apache's leaders, nothing else reveals a loss.
+    truncated_commits_after: Option<Zxid>,
+    /// The lineage that the leader has sent on this link.
+    leader_lineage: Option<Lineage>,
     /// The proposed ensemble in LEADERINFO.
     leader_proposed: Option<Arc<Ensemble>>,
     /// Whether this server's history began independently of the leader's, so that equal zxids name
@@ -157,6 +163,8 @@ impl Learner {
             pending_commit: Zxid::ZERO,
             sync_point: Zxid::ZERO,
             cannot_truncate: false,
+            truncated_commits_after: None,
+            leader_lineage: None,
             leader_proposed: None,
             has_unrelated_history: false,
             acked: Zxid::ZERO,
@@ -333,6 +341,16 @@ impl Learner {
             return NextRole::Stay;
         }
         (self.last_activity_at, self.missed_heartbeats) = (server.now, 0);
+        if matches!(
+            self.stage,
+            LearnerStage::AwaitLeaderInfo | LearnerStage::AwaitSync
+        ) && let Message::Lineage {
+            lineage,
+            commit_mark,
+        } = message
+        {
+            return self.on_lineage(lineage, commit_mark, server, effects);
+        }
         match self.stage {
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo => {
                 self.on_leader_info(&message, server, effects)
@@ -391,7 +409,7 @@ impl Learner {
             _ if epoch != self.epoch => {}
             (EpochKind::Accepted, LearnerStage::AwaitAcceptedEpoch) => {
                 self.last_activity_at = server.now;
-                self.send_ack_epoch(Some(server.log.current_epoch), server, effects);
+                self.send_ack_epoch(Some(server.log.position().epoch), server, effects);
             }
             (EpochKind::Current, LearnerStage::AwaitCurrentEpoch) => {
                 self.acknowledge_epoch(server, effects);

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Position, WitnessedZxids};
 
 /// The id of an ordered stream of messages to a peer. Ids are never reused.
@@ -155,6 +156,13 @@ pub enum Message {
         current_epoch: Option<u32>,
         /// The learner's last zxid.
         last_zxid: Zxid,
+    },
+    /// Both, if they run RooKeeper: the ancestry of the sender's history. It precedes DIFF, TRUNC,
+    /// SNAP, FETCH, the answer to FETCH, and the refusal of a learner with a later epoch.
+    Lineage {
+        lineage: Lineage,
+        /// The sender's history is known to be committed up to here.
+        commit_mark: Zxid,
     },
     /// Leader: the learner is ahead, and must send its records after `after` as proposals, followed
     /// by another ACKEPOCH.

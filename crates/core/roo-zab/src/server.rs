@@ -22,7 +22,7 @@ pub(crate) const MAX_EPOCH: u32 = i32::MAX.unsigned_abs() - 1;
 /// honest server's accepted epoch by one. The limit prevents a false claim from using up all
 /// epochs.
 pub(crate) const MAX_EPOCH_LEAD: u32 = 1 << 20;
-/// How many epochs are skipped after an operator has forced a recovery with `roo recover`.
+/// How many epochs are skipped after `roo recover`, or a restore of all servers.
 const FORCED_RECOVERY_EPOCH_GAP: u32 = 1_000;
 
 /// The highest election round. Java uses a signed number.
@@ -41,6 +41,8 @@ pub(crate) struct Server {
     pub(crate) vote: Vote,
     /// The election round in which `vote` won.
     pub(crate) vote_round: u64,
+    /// See [`crate::RecoveredState::epoch_token`].
+    pub(crate) epoch_token: u64,
     /// When this server started.
     pub(crate) started_at: Time,
     /// For each other voter, a committed zxid that it's known to have had on disk. Notifications

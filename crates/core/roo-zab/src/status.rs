@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::EpochStart;
 use roo_proto::recovery::{Position, Recovering};
 
 use crate::leader::{Leader, LeaderStage};
@@ -85,6 +86,8 @@ pub struct Status {
     pub leader: Option<ServerId>,
     /// The epoch of that leader, or the server's current epoch if the leader's isn't known yet.
     pub epoch: u32,
+    /// The epoch that began the current timeline, if it's still remembered.
+    pub last_branch: Option<EpochStart>,
     /// The election round.
     pub round: u64,
     /// The server's vote, or the result of the last election.

@@ -84,6 +84,7 @@ impl Zab {
                 log,
                 vote,
                 vote_round: 0,
+                epoch_token: recovered.epoch_token,
                 started_at: now,
                 last_recorded_progress: (recovered.commit_mark, now),
                 witnessed: recovered.witnessed,
@@ -391,7 +392,12 @@ impl Zab {
         // Check that before the vote counts, or this server could help to elect a leader that lacks
         // acknowledged writes.
         let witnessed = notification.witnessed;
+        // If this server is in sync with a leader, the whole quorum lacks those writes. Recovering
+        // them would undo the ones since then, so the sender keeps them aside instead.
+        let is_serving =
+            self.server.role != Role::Looking && self.server.log.last_commit().counter() > 0;
         if membership.is_voter(from)
+            && !is_serving
             && self.server.log.is_rolled_back(witnessed)
             && !self.server.injected_bugs.has(Bug::IgnoredWitness)
         {

@@ -132,6 +132,7 @@ export default {
   'its files are damaged': '它的文件已损坏',
   "it can't verify that its log has no gap": '它无法确认事务日志是否连续',
   'its data differs from that of most other servers': '它的数据与多数服务器不一致',
+  'the ensemble has continued without its latest writes': '集群已在缺少其最新写入的情况下继续运行',
   "it can't repair itself while the ensemble has no leader": '集群没有 Leader 时，它无法自行修复',
   'follow the advice for the servers that have no leader': '按照针对没有 Leader 的服务器的建议操作',
   'until it has recovered, the ensemble tolerates fewer failures, or has no quorum':
@@ -161,8 +162,24 @@ export default {
   '{servers} had acknowledged writes that the ensemble has lost; it keeps them in {text}':
     '{servers} 曾持有集群已丢失的已确认写入；它们保存在 {text} 中',
   'clients were told that these writes had succeeded': '客户端已被告知这些写入成功',
-  'recover them with `roo restore`, and then move that directory away':
-    '用 `roo restore` 恢复这些写入，然后移走该目录',
+  'list them with `roo log lost`, recover them with `roo restore`, and then move that directory away':
+    '用 `roo log lost` 列出这些写入，用 `roo restore` 恢复，然后移走该目录',
+  '{servers} leads with data that began independently of the data on server {id}':
+    '{servers} 作为 Leader 所用的数据与服务器 {id} 上的数据来源不同',
+  "clients don't see the writes that the other server has": '客户端看不到另一台服务器上的写入',
+  "see that server's log, and keep its data directory until you know which data is right":
+    '查看该服务器的日志；在确定哪份数据正确之前，保留其数据目录',
+  'epoch {epoch} began a new timeline after zxid {zxid}, because {text}':
+    'epoch {epoch} 在 zxid {zxid} 之后开始了新的时间线，因为{text}',
+  'all servers were restored or moved': '所有服务器都经过了恢复或迁移',
+  '`roo recover` was run': '运行了 `roo recover`',
+  'any later writes of the previous timeline were given up': '上一条时间线在此之后的写入（如有）已被放弃',
+  'if a server returns with such writes, `roo log lost` lists them':
+    '如果有服务器带着这些写入返回，可用 `roo log lost` 列出',
+  'Apache ZooKeeper runs on {servers}, without the checks for emptied, copied and rolled-back directories, for diverged histories, and for differing data':
+    '{servers} 运行的是 Apache ZooKeeper，不会检查目录是否被清空、复制或回滚，也不会检查历史分叉和数据不一致',
+  'a mistake with a data directory can lose writes without an alert': '对数据目录的误操作可能导致写入丢失，且没有告警',
+  'complete the migration before you restore or replace a data directory': '先完成迁移，再恢复或替换数据目录',
   "{servers} has a digest mismatch: its data differs from another server's, and no majority has decided which is right":
     '{servers} 的摘要不匹配：其数据与另一台服务器不一致，且尚无多数派判定哪份正确',
   'clients may read wrong data, and a follower that differs from its leader accepts no new clients':

@@ -37,8 +37,8 @@ pub fn remove_replaced(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
 pub(crate) fn log_lost_writes(disk: &dyn Disk, dir: &DataDir) {
     for name in lost_names(disk, dir) {
         tracing::error!(
-            "the ensemble has lost acknowledged writes, which this server keeps in {name}: recover \
-             them with `roo restore`, and then move that directory away"
+            "the ensemble has lost acknowledged writes, which this server keeps in {name}: list \
+             them with `roo log lost`, recover them with `roo restore`, and then move that directory away"
         );
     }
 }

@@ -26,7 +26,7 @@ use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::injected_bugs::{self, Bug};
 use roo_store::meta::{Meta, MetaFile};
 use roo_zab::Zab;
-use roo_zab::effect::{CloseReason, FileEffect, LinkEffect};
+use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::event::EpochKind;
 use roo_zab::message::PeerState;
 
@@ -116,8 +116,6 @@ struct ClusterIds {
     others: BTreeMap<ServerId, Option<ClusterId>>,
     /// The leader to which this server last connected.
     leader: Option<ServerId>,
-    /// Whether `leader` has told this server to truncate committed records.
-    lacks_commits: bool,
 }
 
 impl ClusterIds {
@@ -126,16 +124,6 @@ impl ClusterIds {
         let theirs = self.others.get(&peer).copied().flatten();
         is_unique(self.own) && theirs.is_some_and(|it| is_unique(it) && it.id != self.own.id)
     }
-}
-
-/// How the leader's history relates to this server's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Relation {
-    Same,
-    /// The histories may differ.
-    Unknown,
-    /// The histories differ.
-    Other,
 }
 
 impl ClusterIdTracker {
@@ -147,7 +135,6 @@ impl ClusterIdTracker {
                 own,
                 others: BTreeMap::new(),
                 leader: None,
-                lacks_commits: false,
             }),
             file,
             listener: OnceLock::new(),
@@ -226,20 +213,10 @@ impl ClusterIdTracker {
         }
     }
 
-    /// Notes which leader this server contacts, and whether that leader has demanded to truncate
-    /// committed records. Call it before the effect is executed.
+    /// Notes which leader this server contacts. Call it before the effect is executed.
     pub fn on_link_effect(&self, effect: &LinkEffect) {
-        match *effect {
-            LinkEffect::Open { to, .. } => {
-                let mut ids = self.ids.lock();
-                ids.lacks_commits &= ids.leader == Some(to);
-                ids.leader = Some(to);
-            }
-            LinkEffect::Close {
-                why: CloseReason::LostCommits,
-                ..
-            } => self.ids.lock().lacks_commits = true,
-            _ => {}
+        if let LinkEffect::Open { to, .. } = *effect {
+            self.ids.lock().leader = Some(to);
         }
     }
 
@@ -262,10 +239,12 @@ impl ClusterIdTracker {
         }
     }
 
-    /// Whether the last contacted leader is known to lack what this server has committed.
-    pub(crate) fn leader_lacks_commits(&self) -> bool {
+    /// Whether a peer had served an unrelated history when this server last connected to it.
+    #[must_use]
+    pub fn has_other_history(&self, peer: ServerId) -> bool {
         let ids = self.ids.lock();
-        ids.lacks_commits || ids.leader.is_some_and(|leader| ids.is_unrelated(leader))
+        let theirs = ids.others.get(&peer).copied().flatten();
+        ids.is_unrelated(peer) && theirs.is_some_and(|it| it.is_settled)
     }
 
     /// Adopts the leader's cluster id after taking over its history. [`ClusterIdTracker::save`]
@@ -282,18 +261,13 @@ impl ClusterIdTracker {
         if !ids.own.is_settled || ids.leader.is_some_and(|it| ids.is_unrelated(it)) {
             self.set_own_id(&mut ids, theirs);
         }
-        ids.lacks_commits = false;
     }
 
-    /// How the history of the last contacted leader relates to this server's.
-    pub(crate) fn relation(&self) -> Relation {
+    /// Whether this server's cluster id is settled, and the last contacted leader has another one.
+    pub(crate) fn has_foreign_leader(&self) -> bool {
         let ids = self.ids.lock();
-        let theirs = ids.leader.and_then(|leader| ids.others.get(&leader));
-        match theirs.copied().flatten() {
-            Some(theirs) if theirs.id == ids.own.id => Relation::Same,
-            Some(_) if ids.own.is_settled => Relation::Other,
-            Some(_) | None => Relation::Unknown,
-        }
+        let theirs = ids.leader.and_then(|leader| *ids.others.get(&leader)?);
+        ids.own.is_settled && theirs.is_some_and(|it| it.id != ids.own.id)
     }
 
     /// Marks the cluster id as settled (final) if that is safe. Returns whether

@@ -13,6 +13,7 @@ use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{Time, WallTime};
+use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, Recovering};
 use roo_replica::Replica;
 use roo_replica::durable_log::DurableLog;
@@ -21,7 +22,6 @@ use roo_state::state::State;
 use roo_store::data_dir::{self, DataDir};
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::injected_bugs::{self, Bug};
 use roo_store::log_location;
 use roo_store::recovery::{self, Loader, OpenReport, PlanInputs, StartPlan};
 use roo_store::retention::{self, Exemptions};
@@ -59,6 +59,8 @@ pub struct Environment {
     pub directory_ids: [u64; 2],
     /// A random number, which becomes the cluster id of a member without data.
     pub empty_cluster_id: u64,
+    /// A random number, which becomes the token of the epochs that this process leads.
+    pub epoch_token: u64,
 }
 
 /// What a member of an ensemble does with damaged files. A standalone server always refuses them.
@@ -247,13 +249,13 @@ impl LoadedNode {
             Arc::clone(store.meta()),
             config.data_dir.clone(),
         ));
-        if store.is_empty_member() && tree.is_untouched && !injected_bugs::has(Bug::ReusedClusterId)
-        {
+        if store.is_empty_member() && tree.is_untouched {
             cluster_id.start_empty(
                 store.health().recovering.is_some(),
                 environment.empty_cluster_id,
             );
         }
+        let lineage = store.lineage().clone();
         let worker = StorageWorker::new(&disk, &dir, &config, &cluster_id, store);
         let node = Node {
             disk,
@@ -261,6 +263,8 @@ impl LoadedNode {
             config,
             cluster_id,
             opened: self.opened,
+            lineage,
+            epoch_token: environment.epoch_token,
             has_disk_space,
         };
         Ok((node, worker))
@@ -301,6 +305,8 @@ pub struct Node {
     pub cluster_id: Arc<ClusterIdTracker>,
     /// What the start has found.
     pub opened: OpenReport,
+    lineage: Lineage,
+    epoch_token: u64,
     /// If false, the server writes nothing, and must start again when the disk has room.
     pub has_disk_space: bool,
 }
@@ -363,6 +369,8 @@ impl Node {
                 })
                 .collect(),
             commit_mark: opened.commit_mark,
+            lineage: std::mem::take(&mut self.lineage),
+            epoch_token: self.epoch_token,
             ensemble: Arc::new(member.ensemble.clone()),
             next_ensemble: member.next_ensemble.clone().map(Arc::new),
             pending_list: member.pending_list.clone().map(Arc::new),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::WitnessedZxids;
 use roo_replica::durable_log::DurableLog;
 use roo_store::data_dir::DataDir;
@@ -56,7 +57,12 @@ impl<S> Job<S> {
     pub const fn can_share_sync(&self) -> bool {
         matches!(
             self,
-            Self::Append { .. } | Self::File(FileEffect::RecordProgress { .. })
+            Self::Append { .. }
+                | Self::File(
+                    FileEffect::RecordProgress { .. }
+                        | FileEffect::StageLineage(_)
+                        | FileEffect::ExpectSnapshot { .. }
+                )
         )
     }
 }
@@ -187,6 +193,8 @@ pub struct StorageWorker {
     /// The commit mark and the zxids seen on other servers. They wait here until the sync of `unsynced`
     /// has begun, because the mark must not cover records that a crash could lose.
     progress: Option<(Zxid, WitnessedZxids)>,
+    /// The content of the last [`FileEffect::ExpectSnapshot`].
+    expected_snapshot: (Lineage, Ancestry),
 }
 
 impl StorageWorker {
@@ -207,6 +215,7 @@ impl StorageWorker {
             unsynced: Batch::default(),
             running_syncs: 0,
             progress: None,
+            expected_snapshot: Default::default(),
         }
     }
 

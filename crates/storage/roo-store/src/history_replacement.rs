@@ -6,13 +6,10 @@
 
 use std::path::Path;
 
-use roo_proto::ids::Zxid;
-
 use crate::data_dir::DataDir;
 use crate::disk::{Disk, SyncTarget, sync_all};
 use crate::error::StoreError;
-use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots, snapshot_name};
-use crate::log::truncate::copy_file;
+use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use crate::replaced_files::ReplacedFiles;
 
 /// Moves the snapshots that `should_move` selects to `replaced`, newest first.
@@ -74,26 +71,4 @@ pub fn keep_only(
         .changed_dirs()
         .chain(replaced.logs.changed_dirs());
     sync_all(disk, targets.chain(sources))
-}
-
-/// Keeps a copy of the snapshot at `zxid`, if there is one, because a leader's snapshot is about to take its
-/// name. Moving it would leave the logs without their snapshot in a crash.
-///
-/// # Errors
-/// If a disk operation fails.
-pub fn copy_snapshot(
-    disk: &dyn Disk,
-    dir: &DataDir,
-    zxid: Zxid,
-    replaced: &mut ReplacedFiles,
-) -> Result<(), StoreError> {
-    for file in list_snapshots(disk, &dir.snapshots)? {
-        if file.zxid == zxid && !file.temporary {
-            let name = snapshot_name(zxid, file.compression);
-            replaced
-                .snapshots
-                .write_file(disk, &name, |copy| copy_file(disk, &file.path, copy))?;
-        }
-    }
-    Ok(())
 }

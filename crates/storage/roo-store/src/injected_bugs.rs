@@ -31,8 +31,6 @@ pub enum Bug {
     LateDynamicConfig,
     /// The files that a leader's history replaces are always deleted instead of being moved aside.
     DiscardedFiles,
-    /// A member that starts without data keeps the cluster id of the history that it has lost.
-    ReusedClusterId,
     /// Any message may overtake the proposals that are held back for a shared sync.
     OvertakenProposals,
     /// A copy of a data directory keeps the addresses of the ensemble that it was copied from.

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use roo_proto::ids::Zxid;
+
 use crate::data_dir::{DataDir, VERSION_DIR};
 use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
 use crate::error::{IoContext, StoreError};
@@ -51,6 +53,10 @@ impl Reason {
 
 /// Maximum total size of the older directories, in bytes; the newest one is kept whatever its size.
 const MAX_OLDER_BYTES: u64 = 4 << 30;
+
+/// Begins the name of an empty file beside lost logs. The rest of the name is the last zxid that
+/// the ensemble's history shares with them.
+const BRANCH_POINT_PREFIX: &str = "lost-after.";
 
 /// The format of the date in a name; 0 stands for any digit.
 const DATE_PATTERN: &str = "0000-00-00T000000Z";
@@ -113,6 +119,22 @@ pub fn names_since(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<String> {
 #[must_use]
 pub fn lost_names(disk: &dyn Disk, dir: &DataDir) -> Vec<String> {
     names(disk, dir, &[Reason::Lost], "")
+}
+
+/// The directories with lost writes from `dir` (a `version-2`), oldest first.
+#[must_use]
+pub fn lost_directories(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
+    let dir = disk.canonical(dir).unwrap_or_else(|_| dir.to_path_buf());
+    list_directories(disk, &dir, Reason::Lost)
+}
+
+/// The zxid after which the records in a directory with lost logs were given up, if it's recorded.
+#[must_use]
+pub fn branch_point(disk: &dyn Disk, lost: &Path) -> Option<Zxid> {
+    disk.list(lost).ok()?.iter().find_map(|entry| {
+        let digits = entry.name.strip_prefix(BRANCH_POINT_PREFIX)?;
+        i64::from_str_radix(digits, 16).ok().map(Zxid)
+    })
 }
 
 fn names(disk: &dyn Disk, dir: &DataDir, reasons: &[Reason], since: &str) -> Vec<String> {
@@ -336,6 +358,21 @@ impl ReplacedFiles {
             logs,
             reason,
         })
+    }
+
+    /// Durably records the [`branch_point`].
+    pub(crate) fn record_branch_point(
+        &mut self,
+        disk: &dyn Disk,
+        after: Zxid,
+    ) -> Result<(), StoreError> {
+        let name = format!("{BRANCH_POINT_PREFIX}{:x}", after.0);
+        let create = |path: &Path| {
+            disk.open(path, OpenMode::Create)
+                .map(drop)
+                .at("create", path)
+        };
+        self.logs.write_file(disk, &name, create)
     }
 
     /// The directories that were created.

@@ -17,6 +17,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
 use crate::disk::{Disk, DiskFile, OpenMode, SECTOR};
@@ -58,6 +59,8 @@ pub struct StoredState {
     /// The last zxid before each epoch. An entry is saved before the epoch's first record is
     /// written.
     pub predecessors: Predecessors,
+    /// The ancestry of the history. An epoch is saved here before its first record is written.
+    pub lineage: Lineage,
     /// The recovery status and recent damage. A recovery is saved here before any part of the
     /// history is moved aside for it.
     pub health: Health,
@@ -147,6 +150,12 @@ impl StoredState {
                 let epoch = field()?.parse().ok()?;
                 self.predecessors.insert(epoch, zxid(field()?)?);
             }
+            "lineage" => self.lineage.push(EpochStart {
+                epoch: field()?.parse().ok()?,
+                token: u64::from_str_radix(field()?, 16).ok()?,
+                predecessor: zxid(field()?)?,
+                branch: Branch::from_name(field()?),
+            }),
             "recovering" => {
                 let cause = Cause::from_name(field()?).unwrap_or(Cause::Divergence);
                 let (epoch, zxid) = (field()?.parse().ok()?, zxid(field()?)?);
@@ -231,6 +240,11 @@ impl StoredState {
         }
         for finding in &self.health.findings {
             line(format_args!("finding={} {}", finding.time.0, finding.what));
+        }
+        for start in self.lineage.epochs() {
+            let (epoch, token, after) = (start.epoch, start.token, start.predecessor.0);
+            let branch = start.branch.map_or("-", Branch::name);
+            line(format_args!("lineage={epoch} {token:x} {after:x} {branch}"));
         }
         for (epoch, zxid) in self.predecessors.iter() {
             line(format_args!("predecessor={epoch} {:x}", zxid.0));

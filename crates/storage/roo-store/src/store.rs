@@ -9,12 +9,14 @@
 //!
 //! After an error, nothing is known about the files, and the process must end.
 
+mod lineage;
 mod repair;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::{WallTime, Zxid};
+use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids, snapshot_may_lose_records};
 
 use crate::data_dir::DataDir;
@@ -53,6 +55,8 @@ pub struct Store {
     /// Whether [`Self::append`] has changed the predecessors since the last save. If so, they are
     /// saved before the records are written; otherwise a start couldn't verify those records.
     has_new_predecessor: bool,
+    /// See [`Self::stage_lineage`].
+    staged_lineage: Option<Lineage>,
     meta: Arc<MetaFile>,
     /// The snapshots that existed at startup but weren't loaded. They may be incomplete without
     /// being damaged, because Apache's server leaves unfinished snapshots.
@@ -95,6 +99,7 @@ impl Store {
             last,
             unwritten: (None, Vec::new()),
             has_new_predecessor: false,
+            staged_lineage: None,
             meta: Arc::new(MetaFile::new(disk, dir.root(), meta)),
             unverified_snapshots: Vec::new(),
             revision: 0,
@@ -135,6 +140,7 @@ impl Store {
         }
         if zxid.counter() == 1 {
             self.has_new_predecessor |= predecessors.insert(zxid.epoch(), self.last);
+            self.has_new_predecessor |= self.apply_staged_lineage();
         }
         self.last = zxid;
         self.unwritten.0.get_or_insert(zxid);
@@ -326,6 +332,7 @@ impl Store {
                 }
                 self.state.health.recovering = None;
                 self.state.is_forced = false;
+                self.apply_staged_lineage();
             }
         }
         // Update `roo.state` before the epoch file. If the epoch file were ahead after a crash, the
@@ -434,6 +441,7 @@ impl Store {
             self.save()?;
         }
         let file = publish()?;
+        self.apply_staged_lineage();
         self.last = zxid;
         self.raise_durable_mark();
         let (disk, dir) = (&*Arc::clone(&self.disk), self.dir.without_locks());
@@ -445,14 +453,25 @@ impl Store {
         Ok(file)
     }
 
+    /// Sets a member's current epoch to 0, in `currentEpoch` and in memory. Returns the old one.
+    fn reset_current_epoch(&mut self) -> Result<u32, StoreError> {
+        let Some((_, epochs)) = &mut self.state.member else {
+            return Ok(0);
+        };
+        epoch_file::store(
+            self.disk.as_ref(),
+            &self.dir.snapshots,
+            EpochFile::Current,
+            0,
+        )?;
+        Ok(std::mem::take(&mut epochs.current))
+    }
+
     /// Durably marks the server as recovering, and then moves all logs and snapshots to `replaced`.
     fn discard_history(&mut self, replaced: &mut ReplacedFiles) -> Result<(), StoreError> {
         let disk = Arc::clone(&self.disk);
         let mut highest_known = Position::of(self.last);
-        if let Some((_, epochs)) = &mut self.state.member {
-            highest_known.epoch = highest_known.epoch.max(std::mem::take(&mut epochs.current));
-            epoch_file::store(disk.as_ref(), &self.dir.snapshots, EpochFile::Current, 0)?;
-        }
+        highest_known.epoch = highest_known.epoch.max(self.reset_current_epoch()?);
         let (cause, health) = (Cause::OldSnapshot, &mut self.state.health);
         health.recovering = Some(
             Recovering {

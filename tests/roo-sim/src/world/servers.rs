@@ -305,6 +305,12 @@ impl World {
                 process.old_log.get_or_insert_with(|| process.log.clone());
                 process.log.retain(|entry| entry.zxid <= after);
             }
+            FileEffect::ExpectSnapshot { ancestry, .. }
+                if ancestry.diverged_after().is_some() && !self.has_two_histories =>
+            {
+                let what = format!("server {} reports lost writes: {ancestry:?}", server + 1);
+                return self.break_rule("false alert", what);
+            }
             // Apache's server writes epochs on another thread. In one queue with the log, they
             // would hide this bug.
             FileEffect::PersistEpoch { .. }

@@ -207,6 +207,7 @@ impl World {
         let is_expected = match cause {
             Cause::Empty => !process.health.has_served,
             Cause::Divergence => process.health.had_wrong_tree,
+            Cause::Abandoned => self.has_two_histories,
             cause => cause == Cause::OldSnapshot,
         };
         // What a server has witnessed in the other history looks like a rollback.

@@ -91,6 +91,7 @@ const SAMPLES: &[(&str, &str, Kind)] = &[
     ("log dump", "data", Offline),
     ("log check", "data", Offline),
     ("log show", "/a", Offline),
+    ("log lost", "--data-dir data", Offline),
     ("snapshot dump", "data", Offline),
     ("snapshot check", "data", Offline),
     ("snapshot state", "data", Offline),

@@ -136,7 +136,12 @@ fn read_records(file: &LogFile, report: &mut Report<'_>, print_records: bool) ->
     )
 }
 
-fn text(offset: u64, header: &TxnHeader, txn: &Txn, digest: Option<TxnDigest>) -> String {
+pub(super) fn text(
+    offset: u64,
+    header: &TxnHeader,
+    txn: &Txn,
+    digest: Option<TxnDigest>,
+) -> String {
     let digest = digest.map_or_else(String::new, |d| {
         format!(" digest {}", d.tree_digest.cast_unsigned())
     });

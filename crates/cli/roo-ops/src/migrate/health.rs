@@ -18,7 +18,7 @@ const OLDEST_SUPPORTED: Release = (3, 5, 0);
 /// doesn't matter then, such as for mixed versions.
 fn adjust_severity(finding: &Finding) -> Option<Finding> {
     let severity = match finding.rule? {
-        Rule::Versions => return None,
+        Rule::Versions | Rule::ApacheMembers => return None,
         // Every server must be reachable: all are compared, and any may become the leader.
         Rule::Unreachable | Rule::UnknownAddress | Rule::PeerRefused | Rule::PeerUnreachable => {
             Severity::Error

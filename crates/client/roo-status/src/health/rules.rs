@@ -5,12 +5,13 @@
 //! server-specific values out of its `advice`. Then [`group`](super::group()) can merge the
 //! findings that several servers have in common.
 //!
-//! The rules for a server's resources are in this file. The others are in `availability`, `damage`
-//! and `consistency`.
+//! The rules for a server's resources are in this file. The others are in `availability`, `damage`,
+//! `consistency` and `timelines`.
 
 mod availability;
 mod consistency;
 mod damage;
+mod timelines;
 
 use std::collections::BTreeSet;
 
@@ -50,6 +51,9 @@ pub enum Rule {
     ForcedRecovery,
     FailingDisk,
     LostCommits,
+    OtherHistory,
+    NewTimeline,
+    ApacheMembers,
     DigestMismatch,
     SplitEnsemble,
     WrongId,
@@ -106,6 +110,12 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::ForcedRecovery, Check::Server(damage::forced_recovery)),
     (Rule::FailingDisk, Check::Server(damage::failing_disk)),
     (Rule::LostCommits, Check::Server(damage::lost_commits)),
+    (Rule::OtherHistory, Check::Peer(timelines::other_history)),
+    (Rule::NewTimeline, Check::Ensemble(timelines::new_timeline)),
+    (
+        Rule::ApacheMembers,
+        Check::Ensemble(timelines::apache_members),
+    ),
     (Rule::DigestMismatch, Check::Server(damage::digest_mismatch)),
     (
         Rule::SplitEnsemble,

@@ -8,6 +8,8 @@
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::{Branch, EpochStart};
+use roo_proto::recovery::{Cause, Position};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
@@ -84,6 +86,9 @@ impl Leader {
         let Some(learner) = self.learners.get(&link) else {
             return NextRole::Stay;
         };
+        if self.stage == LeaderStage::Broadcasting && learner.kind() == PeerKind::RooKeeper {
+            server.log.send_lineage(link, effects);
+        }
         let (peer, epoch) = (learner.peer, learner.accepted_epoch);
         let timeout_ms = server.config.sync_timeout_ms();
         // A long gap between two claims restarts the wait. With short ticks, even consecutive
@@ -110,6 +115,11 @@ impl Leader {
         if !self.has_discovery_quorum(server, |learner| has_sent_info(&learner.step)) {
             return;
         }
+        self.branch = self.find_branch(server);
+        // Clients refuse a server whose zxid is below one that they saw before the restore.
+        if self.branch == Some(Branch::Restore) {
+            server.skip_epochs_after(server.log.current_epoch);
+        }
         let Some(epoch) = self.unused_epoch(server) else {
             return;
         };
@@ -123,6 +133,37 @@ impl Leader {
         server
             .log
             .persist_epoch(EpochKind::Accepted, epoch, effects);
+    }
+
+    /// Why an epoch with the connected learners begins a new timeline, if it does.
+    fn find_branch(&self, server: &Server) -> Option<Branch> {
+        let has_doubtful_files = server
+            .recovering()
+            .is_some_and(|it| it.cause > Cause::OldSnapshot);
+        let is_recovering = |it: &LearnerLink| it.recovery_status != RecoveryStatus::Intact;
+        if server.log.is_forced || server.connectivity.forced_voters().next().is_some() {
+            Some(Branch::ForcedRecovery)
+        } else if server.log.position() == Position::default() {
+            Some(Branch::FirstStart)
+        } else {
+            (has_doubtful_files && self.has_all_voters(server, is_recovering))
+                .then_some(Branch::Restore)
+        }
+    }
+
+    /// Adds the new epoch to the lineage, now that its initial history is complete.
+    fn extend_lineage(&self, server: &mut Server, effects: &mut Vec<Effect>) {
+        let mut lineage = server.log.lineage.clone();
+        lineage.push(EpochStart {
+            epoch: self.epoch,
+            token: server.epoch_token,
+            predecessor: server.log.last(),
+            // An empty candidate may have fetched a history since it chose the epoch.
+            branch: self
+                .branch
+                .filter(|it| *it != Branch::FirstStart || self.history_epoch == 0),
+        });
+        server.log.continue_with(lineage, effects);
     }
 
     /// One more than the highest epoch that this server or a learner has accepted; `None` if the
@@ -264,6 +305,7 @@ impl Leader {
             .membership
             .forget_proposed_after(server.log.last(), effects);
         server.membership.persist_active_as_proposed(effects);
+        self.extend_lineage(server, effects);
         server
             .log
             .persist_epoch(EpochKind::Current, self.epoch, effects);

@@ -47,6 +47,7 @@ impl Leader {
             return true;
         };
         latest.step = LearnerStep::Fetching;
+        server.log.send_lineage(*link, effects);
         let after = server.log.last();
         effects.push(Effect::Send {
             link: *link,

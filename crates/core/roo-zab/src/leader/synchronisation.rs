@@ -15,7 +15,7 @@ use crate::effect::{CloseReason, Effect, HistoryJob, HistoryPurpose};
 use crate::event::History;
 use crate::history::{self, Plan};
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, Proposal, RecoveryStatus};
+use crate::message::{LinkId, Message, PeerKind, Proposal, RecoveryStatus};
 use crate::server::{NextRole, Server};
 
 /// The overhead of a record's PROPOSAL and COMMIT in a link's queue, in bytes.
@@ -64,6 +64,9 @@ impl Leader {
         let Some(learner) = self.learners.get(&link) else {
             return;
         };
+        if learner.kind() == PeerKind::RooKeeper {
+            server.log.send_lineage(link, effects);
+        }
         let plan = history::plan(
             &server.log.window,
             self.sync_end(server),

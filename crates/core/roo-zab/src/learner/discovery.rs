@@ -19,6 +19,7 @@ impl Learner {
     pub(super) fn dial(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.link = server.new_link();
         self.retry_at = None;
+        self.leader_lineage = None;
         self.last_activity_at = server.now;
         effects.push(Effect::Link(LinkEffect::Open {
             link: self.link,
@@ -178,9 +179,12 @@ impl Learner {
         let (link, window) = (self.link, &server.log.window);
         // A zxid with counter 0 stands for the whole history before its epoch.
         let is_prefix = |common| common == after || (after.counter() == 0 && after > Zxid::ZERO);
-        if self.has_unrelated_history || !window.at_or_before(after).is_some_and(is_prefix) {
+        if self.has_branched_before(after, server)
+            || !window.at_or_before(after).is_some_and(is_prefix)
+        {
             return self.leave(CloseReason::LearnerAhead, effects);
         }
+        server.log.send_lineage(link, effects);
         for record in window.after(after) {
             let message = Message::Proposal(record.clone());
             effects.push(Effect::Send { link, message });

@@ -56,6 +56,7 @@ impl Learner {
             Message::LeaderInfo { .. }
             | Message::NewLeader { .. }
             | Message::FollowerInfo { .. }
+            | Message::Lineage { .. }
             | Message::Fetch { .. }
             | Message::AckEpoch { .. }
             | Message::Diff { .. }

@@ -48,10 +48,20 @@ impl Learner {
         if self.needs_snapshot(server) && !is_snapshot {
             return self.leave(CloseReason::NeedsSnapshot, effects);
         }
+        let ancestry = self.ancestry(server);
+        if ancestry.diverged_after().is_some() {
+            // What this server has seen on the others belongs to the timeline that it's leaving.
+            server.witnessed.clear();
+            // Equal zxids may name different records, and TRUNC would only keep records for a while.
+            if !is_snapshot {
+                self.ask_for_snapshot(CloseReason::LostCommits, server, effects);
+                return NextRole::Stay;
+            }
+        }
         match *message {
             Message::Diff { upto } if self.is_plausible_zxid(upto) => {
                 self.sync_point = upto;
-                self.stage = LearnerStage::Syncing;
+                self.begin_syncing(server, effects);
             }
             Message::Trunc { to } => {
                 if to > server.log.last() || to < Zxid::ZERO {
@@ -63,7 +73,10 @@ impl Learner {
                 self.sync_point = zxid;
                 self.stage = LearnerStage::AwaitSnapshot;
                 self.record_ensemble_in_snapshot(zxid, server, effects);
-                server.log.install(self.link, zxid, effects);
+                let lineage = self.leader_lineage.take().unwrap_or_default();
+                server
+                    .log
+                    .install(self.link, zxid, lineage, ancestry, effects);
                 if server.injected_bugs.has(Bug::Zk3642) {
                     server.log.restart_at(zxid);
                 }
@@ -73,6 +86,7 @@ impl Learner {
             | Message::FollowerInfo { .. }
             | Message::LeaderInfo { .. }
             | Message::AckEpoch { .. }
+            | Message::Lineage { .. }
             | Message::Fetch { .. }
             | Message::Proposal(_)
             | Message::Ack { .. }
@@ -120,7 +134,7 @@ impl Learner {
             server.followed_epoch == Some(self.epoch) && server.log.recovering.is_none();
         match point {
             Some(point) if point == server.log.last() || is_rejoining => {
-                self.stage = LearnerStage::Syncing
+                self.begin_syncing(server, effects);
             }
             Some(point) => {
                 self.stage = LearnerStage::AwaitTruncated;
@@ -132,14 +146,33 @@ impl Learner {
                 // end at `to`.
                 let mark = server.log.commit_mark;
                 let why = if to < mark && mark.counter() > 0 {
+                    self.truncated_commits_after = Some(to);
                     CloseReason::LostCommits
                 } else {
                     CloseReason::NeedsSnapshot
                 };
-                self.cannot_truncate = true;
-                self.deadline = server.in_ticks(server.config.init_limit);
-                self.redial(why, server, effects);
+                self.ask_for_snapshot(why, server, effects);
             }
+        }
+    }
+
+    /// Reconnects, to report an empty history.
+    fn ask_for_snapshot(
+        &mut self,
+        why: CloseReason,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.cannot_truncate = true;
+        self.deadline = server.in_ticks(server.config.init_limit);
+        self.redial(why, server, effects);
+    }
+
+    /// Starts to accept records, now that this server's history is a prefix of the leader's.
+    fn begin_syncing(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        self.stage = LearnerStage::Syncing;
+        if let Some(lineage) = self.leader_lineage.take() {
+            server.log.continue_with(lineage, effects);
         }
     }
 
@@ -165,7 +198,7 @@ impl Learner {
         if self.stage != LearnerStage::AwaitSnapshot || link != self.link {
             return NextRole::Stay;
         }
-        self.has_unrelated_history = false;
+        (self.has_unrelated_history, self.truncated_commits_after) = (false, None);
         self.resume(server, effects)
     }
 
@@ -182,7 +215,7 @@ impl Learner {
 
     /// Processes the packets that arrived during the truncation or the snapshot's installation.
     fn resume(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        self.stage = LearnerStage::Syncing;
+        self.begin_syncing(server, effects);
         self.report_sync_progress(server, effects);
         for message in core::mem::take(&mut self.deferred_packets) {
             let next = self.on_sync_packet(message, server, effects);
@@ -238,6 +271,7 @@ impl Learner {
             | Message::FollowerInfo { .. }
             | Message::LeaderInfo { .. }
             | Message::AckEpoch { .. }
+            | Message::Lineage { .. }
             | Message::Fetch { .. }
             | Message::Diff { .. }
             | Message::Trunc { .. }
@@ -383,7 +417,8 @@ impl Learner {
 
     /// Writes the current epoch, which also ends a recovery, now that the history is durable.
     pub(super) fn adopt_epoch(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        if server.log.current_epoch == self.epoch && server.log.recovering.is_none() {
+        let log = &server.log;
+        if log.current_epoch == self.epoch && log.recovering.is_none() && !log.has_new_lineage {
             self.acknowledge_epoch(server, effects);
         } else {
             self.stage = LearnerStage::AwaitCurrentEpoch;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::ids::{ServerId, Time, Zxid};
 
+use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
 use crate::effect::FileEffect;
@@ -45,6 +46,7 @@ pub(super) struct Disk {
     /// configuration.
     pub(super) has_served: bool,
     commit_mark: Zxid,
+    lineage: Lineage,
     witnessed: WitnessedZxids,
     pub(super) recovering: Option<Recovering>,
 }
@@ -53,6 +55,25 @@ impl Disk {
     fn last(&self) -> Zxid {
         let last = self.history.last().map_or(Zxid::ZERO, |record| record.zxid);
         last.max(self.snapshot)
+    }
+
+    fn install(&mut self, zxid: Zxid, history: Vec<Proposal>) {
+        if zxid < self.last() {
+            let highest_known_position = Position {
+                epoch: self.current,
+                zxid: self.last(),
+            };
+            self.recovering = Some(
+                Recovering {
+                    cause: Cause::OldSnapshot,
+                    highest_known_position,
+                }
+                .merged_with(self.recovering),
+            );
+        }
+        self.history = history;
+        self.log_from = self.history.len();
+        self.snapshot = zxid;
     }
 
     fn execute(&mut self, op: Op) -> Option<Event> {
@@ -79,6 +100,12 @@ impl Disk {
                 self.log_from = self.log_from.min(self.history.len());
                 Event::Truncated { last: after }
             }
+            Op::File(
+                FileEffect::StageLineage(lineage) | FileEffect::ExpectSnapshot { lineage, .. },
+            ) => {
+                self.lineage = lineage;
+                return None;
+            }
             Op::File(FileEffect::BeginRecovery(recovering)) => {
                 self.recovering = Some(recovering.merged_with(self.recovering));
                 return None;
@@ -91,22 +118,7 @@ impl Disk {
                 return None;
             }
             Op::Install(link, zxid, history) => {
-                if zxid < self.last() {
-                    let highest_known_position = Position {
-                        epoch: self.current,
-                        zxid: self.last(),
-                    };
-                    self.recovering = Some(
-                        Recovering {
-                            cause: Cause::OldSnapshot,
-                            highest_known_position,
-                        }
-                        .merged_with(self.recovering),
-                    );
-                }
-                self.history = history;
-                self.log_from = self.history.len();
-                self.snapshot = zxid;
+                self.install(zxid, history);
                 Event::SnapshotInstalled { link, zxid }
             }
             Op::Failed(link) => Event::SnapshotFailed { link },
@@ -293,6 +305,8 @@ pub(crate) fn recovered(ensemble: Arc<Ensemble>) -> RecoveredState {
         applied: Zxid::new(1, 3),
         unapplied: Vec::new(),
         commit_mark: Zxid::ZERO,
+        lineage: Lineage::default(),
+        epoch_token: 0,
         ensemble,
         next_ensemble: None,
         recovering: None,
@@ -409,6 +423,7 @@ impl World {
             ensemble: Arc::clone(ensemble),
             next: None,
             has_served: false,
+            lineage: Lineage::default(),
             commit_mark: Zxid::ZERO,
             witnessed: WitnessedZxids::new(),
             recovering: None,
@@ -457,6 +472,8 @@ impl World {
             applied,
             unapplied,
             commit_mark: node.disk.commit_mark.min(applied),
+            lineage: node.disk.lineage.clone(),
+            epoch_token: now.0,
             ensemble: Arc::clone(&node.disk.ensemble),
             next_ensemble: node.disk.next.clone(),
             recovering: node
@@ -744,7 +761,10 @@ impl World {
                 if let Message::FollowerInfo { kind, .. } = &mut message {
                     *kind = self.learner_kind;
                 }
-                self.log.push(message_text(from, to, &message));
+                // The transcripts are compared with those of Apache's servers.
+                if !matches!(message, Message::Lineage { .. }) {
+                    self.log.push(message_text(from, to, &message));
+                }
                 self.handle(to, Event::Received { link, message });
             }
             Packet::Slices(zxid, history) => {

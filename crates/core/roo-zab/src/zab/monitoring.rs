@@ -15,6 +15,7 @@ impl Zab {
             phase: self.phase(),
             leader: None,
             epoch: log.current_epoch,
+            last_branch: log.lineage.last_branch(),
             round: self.election.round,
             vote: self.server.vote,
             links: Vec::new(),

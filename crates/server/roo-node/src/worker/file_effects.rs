@@ -15,7 +15,7 @@ use super::{Completion, EnsembleChange, FatalError, Host, StorageWorker};
 use crate::membership::warn_of_config_mismatch;
 
 impl StorageWorker {
-    /// Executes an effect. Except for `RecordProgress`, all earlier records must be durable.
+    /// Executes an effect. Unless it can share a sync, all earlier records must be durable.
     pub(super) fn change_files(
         &mut self,
         effect: FileEffect,
@@ -38,6 +38,10 @@ impl StorageWorker {
             FileEffect::Activate { ensemble } => {
                 self.activate(&ensemble, host)?;
                 return Ok(Some(Completion::Activated(ensemble)));
+            }
+            FileEffect::StageLineage(lineage) => self.store.stage_lineage(lineage),
+            FileEffect::ExpectSnapshot { lineage, ancestry } => {
+                self.expected_snapshot = (lineage, ancestry)
             }
             FileEffect::BeginRecovery(recovering) => self.begin_recovery(recovering, host.now())?,
             FileEffect::RecordProgress {
@@ -64,6 +68,11 @@ impl StorageWorker {
         }
         self.store.persist_epoch(EpochFile::Current, epoch)?;
         host.update_durable_log(|log| log.on_current_epoch(epoch));
+        if let Some(start) = self.store.lineage().last_branch()
+            && let Some(branch) = start.branch.filter(|_| start.epoch == epoch)
+        {
+            tracing::info!(epoch, after = %start.predecessor, cause = branch.name(), "a new timeline begins");
+        }
         if let Some(Recovering { cause, .. }) = recovering.filter(|it| it.cause != Cause::Empty) {
             tracing::info!(
                 cause = cause.name(), last = %self.store.last(),

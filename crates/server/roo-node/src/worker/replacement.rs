@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use roo_base::java_text::file_timestamp;
 use roo_proto::ids::Zxid;
+use roo_proto::lineage::Ancestry;
 use roo_proto::recovery::Cause;
 use roo_store::error::StoreError;
 use roo_store::file_name::list_logs;
-use roo_store::history_replacement::copy_snapshot;
 use roo_store::injected_bugs::{self, Bug};
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
@@ -17,7 +17,6 @@ use roo_zab::message::LinkId;
 
 use super::{FatalError, Host, ReceiveError, StorageWorker};
 use crate::cleanup::{log_lost_writes, log_replaced_files, remove_replaced};
-use crate::cluster_id::Relation;
 
 impl StorageWorker {
     /// Removes the records after `after` from the log, and keeps them aside.
@@ -84,25 +83,28 @@ impl StorageWorker {
         host: &mut impl Host,
     ) -> Result<(), FatalError> {
         let (disk, dir, cluster_id) = (self.disk.as_ref(), &self.dir, &self.cluster_id);
+        let (lineage, ancestry) = std::mem::take(&mut self.expected_snapshot);
+        let lost_after = ancestry.diverged_after();
+        let mut replaced = if ancestry == Ancestry::Contained && self.is_only_lagging(zxid) {
+            ReplacedFiles::deleting()
+        } else {
+            let reason = lost_after.map_or(Reason::Replaced, |_| Reason::Lost);
+            self.replaced_files(zxid, reason, host)?
+        };
+        // Drop the state before its files, so that the snapshot thread can tell why its file is
+        // missing.
+        host.drop_state();
+        self.store.stage_lineage(lineage);
+        if let Some(after) = lost_after {
+            self.store.leave_timeline(after, &mut replaced)?;
+            log_lost_writes(disk, dir);
+        }
         if self.store.last() == Zxid::ZERO {
             // Store the leader's cluster id before its data. Otherwise, a crash could leave that
             // data under this server's own id.
             cluster_id.adopt_leader_id();
             cluster_id.save()?;
         }
-        let has_lost_commits = cluster_id.leader_lacks_commits();
-        let reason = if has_lost_commits {
-            Reason::Lost
-        } else {
-            Reason::Replaced
-        };
-        let mut replaced = self.replaced_files(zxid, reason, host)?;
-        if has_lost_commits {
-            copy_snapshot(disk, dir, zxid, &mut replaced)?;
-        }
-        // Drop the state before its files, so that the snapshot thread can tell why its file is
-        // missing.
-        host.drop_state();
         let file = self
             .store
             .install(zxid, &mut replaced, || file.finish(trailer))?;
@@ -113,22 +115,20 @@ impl StorageWorker {
             "the leader's data has replaced this server's, which can happen after a change of \
              leader. If anything is missing, `roo restore` brings it back from the old files in",
         );
-        if has_lost_commits {
-            log_lost_writes(disk, dir);
-            // The cluster id is usually saved with a new epoch. But an unrelated history can have
-            // the same epoch, so save it here.
-            cluster_id.adopt_leader_id();
-            cluster_id.save()?;
-        }
         host.load_state(&file)?;
         host.update_durable_log(|log| log.on_replaced(zxid));
         tracing::info!(%zxid, path = %file.path.display(), "the leader's snapshot is installed");
         Ok(())
     }
 
+    /// Whether the files are intact, and end no later than a snapshot at `upto`.
+    fn is_only_lagging(&self, upto: Zxid) -> bool {
+        let recovering = self.store.health().recovering;
+        self.store.last() <= upto && recovering.is_none_or(|it| it.cause == Cause::Empty)
+    }
+
     /// Decides where to keep the files that the leader's history, which ends at `upto`, replaces.
-    /// They aren't kept if they are empty, or if this server merely lagged and the leader has
-    /// everything in them. Fails if the leader's history belongs to another cluster.
+    /// They aren't kept if they are empty. Fails if the leader's history belongs to another cluster.
     fn replaced_files(
         &self,
         upto: Zxid,
@@ -137,17 +137,12 @@ impl StorageWorker {
     ) -> Result<ReplacedFiles, FatalError> {
         let (disk, dir, store) = (self.disk.as_ref(), &self.dir, &self.store);
         let last_logged = store.last();
-        let is_trusted = store
-            .health()
-            .recovering
-            .is_none_or(|it| it.cause == Cause::Empty);
         let cluster_id = &self.cluster_id;
-        let relation = cluster_id.relation();
         let drops_data = last_logged > upto || reason != Reason::Cut;
         // If the ensemble has lost this server's writes, the server follows it anyway. That doesn't
         // apply to data from a standalone server (epoch 0), which the ensemble never had.
         let is_lost_by_ensemble = reason == Reason::Lost && last_logged.epoch() > 0;
-        if relation == Relation::Other
+        if cluster_id.has_foreign_leader()
             && last_logged > Zxid::ZERO
             && drops_data
             && !is_lost_by_ensemble
@@ -157,11 +152,7 @@ impl StorageWorker {
         let is_empty = || -> Result<bool, StoreError> {
             Ok(host.is_state_untouched() && list_logs(disk, &dir.logs)?.is_empty())
         };
-        let is_only_lagging = is_trusted && leader_has_all(relation, last_logged, upto);
-        if (reason == Reason::Replaced && is_only_lagging)
-            || (reason != Reason::Cut && is_empty()?)
-            || injected_bugs::has(Bug::DiscardedFiles)
-        {
+        if (reason != Reason::Cut && is_empty()?) || injected_bugs::has(Bug::DiscardedFiles) {
             return Ok(ReplacedFiles::deleting());
         }
         // Purge now, because autopurge ignores the files once they have been moved.
@@ -174,37 +165,5 @@ impl StorageWorker {
             reason,
             &file_timestamp(host.now()),
         )?)
-    }
-}
-
-/// Whether a leader whose snapshot ends at `upto` certainly has all transactions up to
-/// `last_logged`. That is only certain within one epoch: the leader of a later epoch may have lost
-/// its files before it was elected.
-fn leader_has_all(relation: Relation, last_logged: Zxid, upto: Zxid) -> bool {
-    let is_same_epoch = last_logged.epoch() == upto.epoch() && last_logged <= upto;
-    last_logged == Zxid::ZERO || (relation == Relation::Same && is_same_epoch)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_records_known_to_the_leader_of_the_same_epoch_are_dropped_without_a_copy() {
-        let dropped = [
-            (Relation::Unknown, (0, 0), (1, 5)),
-            (Relation::Same, (2, 3), (2, 5)),
-        ];
-        let kept = [
-            // A leader that has lost its logs and then written something.
-            (Relation::Same, (2, 100), (3, 1)),
-            (Relation::Same, (2, 7), (2, 5)),
-            (Relation::Unknown, (2, 3), (2, 5)),
-        ];
-        let is_dropped = |(relation, had, upto): (Relation, (u32, u32), (u32, u32))| {
-            leader_has_all(relation, Zxid::new(had.0, had.1), Zxid::new(upto.0, upto.1))
-        };
-        assert!(dropped.into_iter().all(is_dropped));
-        assert!(!kept.into_iter().any(is_dropped));
     }
 }

@@ -10,6 +10,7 @@ use roo_proto::ensemble::{
     ClientAddress, Ensemble, MAX_MEMBERS, Member, MemberRole, PeerAddress, Voting,
 };
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
+use roo_proto::lineage::{Branch, EpochStart, MAX_EPOCHS};
 use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
@@ -182,6 +183,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
             current_epoch: it.current_epoch,
             last_zxid: Zxid(it.last_zxid),
         },
+        Kind::Lineage(it) => lineage(&it),
         Kind::Fetch(after) => Message::Fetch { after: Zxid(after) },
         Kind::Diff(upto) => Message::Diff { upto: Zxid(upto) },
         Kind::Trunc(to) => Message::Trunc { to: Zxid(to) },
@@ -222,6 +224,23 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         other => return replica_message(other),
     };
     Ok(PeerMessage::Zab(zab))
+}
+
+fn lineage(it: &pb::Lineage) -> Message {
+    let start = |it: &pb::EpochStart| EpochStart {
+        epoch: it.epoch,
+        token: it.token,
+        predecessor: Zxid(it.predecessor),
+        branch: Branch::from_name(&it.branch),
+    };
+    let latest = it
+        .epochs
+        .iter()
+        .skip(it.epochs.len().saturating_sub(MAX_EPOCHS));
+    Message::Lineage {
+        lineage: latest.map(start).collect(),
+        commit_mark: Zxid(it.commit_mark),
+    }
 }
 
 fn leader_info(it: pb::LeaderInfo) -> Result<Message> {

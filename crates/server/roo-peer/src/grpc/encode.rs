@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use roo_proto::ensemble::{ClientAddress, Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::Position;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
 use roo_zab::RecoveryStatus;
@@ -257,6 +258,26 @@ fn to_learner(message: ToLearner) -> Kind {
     }
 }
 
+const fn ack_epoch(current_epoch: Option<u32>, last_zxid: Zxid) -> Kind {
+    Kind::AckEpoch(pb::AckEpoch {
+        current_epoch,
+        last_zxid: last_zxid.0,
+    })
+}
+
+fn lineage(lineage: &Lineage, commit_mark: Zxid) -> Kind {
+    let start = |it: &EpochStart| pb::EpochStart {
+        epoch: it.epoch,
+        token: it.token,
+        predecessor: it.predecessor.0,
+        branch: it.branch.map_or("", Branch::name).to_owned(),
+    };
+    Kind::Lineage(pb::Lineage {
+        epochs: lineage.epochs().iter().map(start).collect(),
+        commit_mark: commit_mark.0,
+    })
+}
+
 fn leader_info(epoch: u32, active: Option<&Ensemble>, proposed: Option<&Ensemble>) -> Kind {
     Kind::LeaderInfo(pb::LeaderInfo {
         epoch,
@@ -294,10 +315,11 @@ fn zab(message: Message) -> Kind {
         Message::AckEpoch {
             current_epoch,
             last_zxid,
-        } => Kind::AckEpoch(pb::AckEpoch {
-            current_epoch,
-            last_zxid: last_zxid.0,
-        }),
+        } => ack_epoch(current_epoch, last_zxid),
+        Message::Lineage {
+            lineage: it,
+            commit_mark,
+        } => lineage(&it, commit_mark),
         Message::Fetch { after: Zxid(after) } => Kind::Fetch(after),
         Message::Diff { upto: Zxid(upto) } => Kind::Diff(upto),
         Message::Trunc { to: Zxid(to) } => Kind::Trunc(to),

@@ -311,7 +311,7 @@ pub struct Packets {
 pub struct Packet {
     #[prost(
         oneof = "packet::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35, 40"
     )]
     pub kind: ::core::option::Option<packet::Kind>,
 }
@@ -398,6 +398,8 @@ pub mod packet {
         /// The time in the request that this grants.
         #[prost(uint64, tag = "35")]
         Renewed(u64),
+        #[prost(message, tag = "40")]
+        Lineage(super::Lineage),
     }
 }
 /// Nothing.
@@ -415,6 +417,32 @@ pub struct LeaderInfo {
     /// The ensemble of a reconfiguration in the leader's log that isn't active yet.
     #[prost(message, optional, tag = "3")]
     pub proposed: ::core::option::Option<Ensemble>,
+}
+/// The ancestry of the sender's history.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Lineage {
+    /// The latest epochs, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub epochs: ::prost::alloc::vec::Vec<EpochStart>,
+    /// The history is known to be committed up to here.
+    #[prost(sfixed64, tag = "2")]
+    pub commit_mark: i64,
+}
+/// How an epoch began.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EpochStart {
+    /// The epoch's number.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// A random number from its leader.
+    #[prost(fixed64, tag = "2")]
+    pub token: u64,
+    /// The last zxid before it.
+    #[prost(sfixed64, tag = "3")]
+    pub predecessor: i64,
+    /// Why it begins a new timeline: "first-start", "restore" or "forced-recovery". Otherwise empty.
+    #[prost(string, tag = "4")]
+    pub branch: ::prost::alloc::string::String,
 }
 /// FOLLOWERINFO, OBSERVERINFO.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
+use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::{ForwardedRequest, ToLearner, Verdict};
 use roo_zab::effect::CloseReason;
@@ -13,6 +14,19 @@ use super::certificates::Trusted;
 use super::tls::{HERE, strict};
 use super::*;
 use crate::{LinkGone, Permit};
+
+fn lineage(zxid: Zxid) -> Message {
+    let start = EpochStart {
+        epoch: 9,
+        token: u64::MAX,
+        predecessor: zxid,
+        branch: Some(Branch::Restore),
+    };
+    Message::Lineage {
+        lineage: Lineage::from_iter([start]),
+        commit_mark: zxid,
+    }
+}
 
 /// How the servers of a test are connected.
 #[derive(Default)]
@@ -202,6 +216,7 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             current_epoch: Some(0),
             last_zxid: zxid,
         },
+        lineage(zxid),
         Message::Diff { upto: zxid },
         Message::Trunc { to: zxid },
         Message::Snap { zxid },

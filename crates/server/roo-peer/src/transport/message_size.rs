@@ -55,6 +55,7 @@ fn of_zab(message: &Message) -> usize {
             .chain(proposed)
             .map(|it| of_ensemble(it))
             .sum(),
+        Message::Lineage { lineage, .. } => 48 * lineage.epochs().len(),
         Message::AckEpoch { .. }
         | Message::Fetch { .. }
         | Message::Diff { .. }

@@ -11,7 +11,7 @@ use roo_node::membership;
 use roo_proto::ids::Time;
 use roo_status::status::{
     BackupStatus, Disk, EnsembleStatus, Latency, Learner, Peer, Product, Refusal, Role,
-    ServerStatus,
+    ServerStatus, Timeline,
 };
 use roo_store::disk::Space;
 use roo_telemetry::stats;
@@ -167,6 +167,8 @@ impl Admin {
             since_ms: info.reachable.map(|(_, since)| now.millis_since(since)),
             client_port: info.client_ports.and_then(|ports| ports.plain),
             secure_client_port: info.client_ports.and_then(|ports| ports.secure),
+            has_other_history: id
+                .is_some_and(|id| self.shared.ensemble.cluster_id.has_other_history(id)),
             refusal: info.refusal.as_ref().map(|refusal| Refusal {
                 reason: format!("{:?}", refusal.reason),
                 text: refusal.text.clone(),
@@ -188,6 +190,13 @@ fn with_zab(status: EnsembleStatus, zab: &Status) -> EnsembleStatus {
         logged: Some(zab.last_proposed),
         durable: Some(zab.durable),
         committed: Some(zab.committed),
+        timeline: zab.last_branch.and_then(|start| {
+            Some(Timeline {
+                cause: start.branch?.name().to_owned(),
+                epoch: start.epoch,
+                after: Some(start.predecessor),
+            })
+        }),
         voters: Some(zab.quorum_size as u64),
         ..status
     }

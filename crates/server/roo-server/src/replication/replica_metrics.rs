@@ -227,7 +227,8 @@ impl ReplicaMetrics {
         }
         if why == CloseReason::LostCommits {
             tracing::error!(
-                "{} lacks writes that this server knows were acknowledged: they were lost while \
+                "{} lacks writes that this server has, and that may have been acknowledged: \
+                 they were lost while \
                  this server was away. It takes the leader's data, and keeps its own files aside",
                 self.peer_name(link)
             );

@@ -48,6 +48,7 @@ impl StoredData {
             now: clock.wall(),
             directory_ids: [random(), random()],
             empty_cluster_id: random(),
+            epoch_token: random(),
         };
         let has_alias = |stored: &Endpoints| {
             let member = config.ensemble.as_ref();

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, Position, Recovering};
 
 use super::scan::{ExpectedLogs, Loss, Scan, scan};
@@ -237,6 +238,8 @@ impl<'a> Startup<'a> {
             self.add_recovery_reason(Cause::Damage, self.dir.snapshots.clone(), what);
         }
         self.state.member = None;
+        // This server continues the last epoch with records that its leader never had.
+        self.state.lineage = Lineage::default();
         self.state.witnessed.clear();
         match self.plan.recovery_reasons.first() {
             Some((_, error)) if !self.plan.is_forced => Err(error.clone()),

@@ -310,23 +310,26 @@ fn a_crash_at_any_step_of_an_installation_leaves_one_history_or_the_other() {
 }
 
 #[test]
-fn a_crash_while_a_snapshot_is_kept_aside_leaves_the_history_whole() {
-    let (disk, leaders) = (member_disk(), zxids(2, 1..=20));
-    intact(&disk).install(&leaders).unwrap();
+fn a_crash_while_a_timeline_is_left_never_gives_its_records_the_new_lineage() {
+    let (disk, after) = (member_disk(), Zxid::new(1, 2));
+    let start = roo_proto::lineage::EpochStart {
+        epoch: 2,
+        token: 7,
+        predecessor: after,
+        branch: None,
+    };
     let work = |disk: &Arc<dyn Disk>, (): &mut ()| {
-        let server = Server::start(disk, MEMBER)?;
+        let mut server = Server::start(disk, MEMBER)?;
         let mut lost = server.replaced_files(crate::replaced_files::Reason::Lost)?;
-        history_replacement::copy_snapshot(
-            disk.as_ref(),
-            &server.store.dir,
-            Zxid::new(2, 20),
-            &mut lost,
-        )
+        server.store.stage_lineage(Lineage::from_iter([start]));
+        server.store.leave_timeline(after, &mut lost)
     };
     crash_at_every_step(&disk, work, |disk, (), is_done| {
-        assert_eq!(intact(disk).history, leaders);
-        let copy = Path::new(ROOT).join("version-2.lost-DATE/snapshot.200000014");
-        assert!(!is_done || content(disk, &copy) == content(disk, &path("snapshot.200000014")));
+        assert_eq!(records_kept(disk), whole_history().into_iter().collect());
+        let server = Server::on(disk, MEMBER);
+        let has_new_lineage = server.store.lineage().epochs() == [start];
+        assert!(has_new_lineage || !is_done);
+        assert!(!has_new_lineage || server.history.is_empty());
     });
 }
 

@@ -1,12 +1,13 @@
-//! Two servers start empty and accept writes, and then the third returns with the old data.
+//! Servers are emptied or restored and accept writes, and then another returns with the old data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use roo_store::disk::OsDisk;
 use roo_store::meta;
 use roo_testkit::cluster::{Cluster, Member};
-use roo_testkit::servers::metric_of;
+use roo_testkit::servers::{metric_of, output_of};
 use roo_testkit::session::Session;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{Wait, await_true, await_value};
@@ -42,9 +43,15 @@ fn await_metric(member: &Member, value: &str) {
     await_value("the metric", get, |it| it.as_deref() == Some(value));
 }
 
-/// Servers 2 and 3 lose `removed` from their directories, and accept `writes` without server 1.
-fn diverge(dir: &Path, lines: &[&str], removed: &str, writes: usize) -> Cluster {
+/// Servers 2 and 3 lose `removed` from their directories, and accept `writes` without server 1. Before
+/// that, `restarts` raise the epoch of the old data.
+fn diverge(dir: &Path, lines: &[&str], removed: &str, writes: usize, restarts: usize) -> Cluster {
     let mut cluster = cluster(&dir.join("cluster"), 3, lines);
+    for _ in 0..restarts {
+        assert!(has(&cluster[0], "/"));
+        cluster.kill_all().unwrap();
+        cluster.restart_all().unwrap();
+    }
     write(&cluster[0], "old", 10);
     for member in &cluster.members {
         let read = || {
@@ -67,19 +74,31 @@ fn diverge(dir: &Path, lines: &[&str], removed: &str, writes: usize) -> Cluster 
     cluster
 }
 
-/// Returns the index of a server whose writes have lost, and the last of them. Either side can win.
-fn await_loser(cluster: &Cluster, writes: usize) -> (usize, String) {
-    let new = format!("/new{}", writes - 1);
-    let (loser, lost, served) = if has(&cluster[0], "/old9") {
-        (1, &*new, "/old9")
-    } else {
-        (0, "/old9", &*new)
-    };
-    await_metric(&cluster[loser], "1");
+fn roo(member: &Member, arguments: &[&str]) -> Output {
+    Output::of(&mut command(
+        &member.address().to_string(),
+        member.data_dir(),
+        arguments,
+    ))
+}
+
+/// Checks that server 1 reports the loss of exactly `/old0` to `/old9`, and that all serve `/new0`.
+fn await_loss(cluster: &Cluster) {
+    await_metric(&cluster[0], "1");
     for member in &cluster.members {
-        assert!(has(member, served) && !has(member, lost));
+        assert!(has(member, "/new0") && !has(member, "/old0"));
+        await_value(
+            "the alert",
+            || roo(member, &["status"]),
+            |it| it.code == Some(6) && it.out.contains("keeps them in version-2.lost-"),
+        );
     }
-    (loser, lost.to_owned())
+    let lost = roo(&cluster[0], &["log", "lost", "--data-dir", "."]).out;
+    assert_eq!(lost.matches("/old").count(), 10, "{lost}");
+    assert!(
+        !lost.contains("/shared") && !lost.contains("/new"),
+        "{lost}"
+    );
 }
 
 /// Moves the kept files away, which must end the alert, and starts a server with them.
@@ -93,45 +112,81 @@ fn release(member: &Member, dir: &Path, lost: &str) {
 
 #[test]
 fn histories_with_the_same_zxids_are_neither_mixed_nor_deleted() {
-    for (removed, writes) in [("version-2", 30), ("", 30), ("version-2", 2)] {
+    for (removed, writes, restarts) in [
+        ("version-2", 30, 0),
+        ("", 30, 0),
+        ("version-2", 2, 0),
+        ("", 2, 2),
+    ] {
         let dir = tempfile::tempdir().unwrap();
-        let cluster = diverge(dir.path(), &[], removed, writes);
-        let (loser, lost) = await_loser(&cluster, writes);
-        release(&cluster[loser], dir.path(), &lost);
+        let cluster = diverge(dir.path(), &[], removed, writes, restarts);
+        await_loss(&cluster);
+        release(&cluster[0], dir.path(), "/old9");
     }
 }
 
 #[test]
 fn files_and_alert_outlast_restarts_and_snapshots_which_raise_none_themselves() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = diverge(dir.path(), SNAPSHOTS, "version-2", 30);
-    let (loser, lost) = await_loser(&cluster, 30);
+    let mut cluster = diverge(dir.path(), SNAPSHOTS, "version-2", 30, 0);
+    await_loss(&cluster);
     for round in 0..4 {
-        // The server misses an election, so that it moves its files aside again.
-        cluster[loser].stop().unwrap();
+        // The server misses an election, and gets another snapshot.
+        cluster[0].stop().unwrap();
         cluster[2].stop().unwrap();
         cluster[2].restart().unwrap();
         write(&cluster[2], &format!("round{round}-"), 1);
-        cluster[loser].restart().unwrap();
-        assert!(has(&cluster[loser], &format!("/round{round}-0")));
+        cluster[0].restart().unwrap();
+        assert!(has(&cluster[0], &format!("/round{round}-0")));
     }
-    let member = &cluster[loser];
+    let member = &cluster[0];
     assert_eq!(lost_dirs(member).len(), 1);
-    assert!(lost_dirs(&cluster[1 - loser]).is_empty());
+    assert!(lost_dirs(&cluster[1]).is_empty());
     await_metric(member, "1");
     assert_contains(
         member.output_since_restart(),
         "has lost acknowledged writes",
     );
-    let status = || {
-        Output::of(&mut command(
-            &member.address().to_string(),
-            dir.path(),
-            &["status"],
-        ))
+    release(member, dir.path(), "/old9");
+}
+
+#[test]
+fn a_directory_from_before_a_restore_of_all_servers_reports_exactly_the_undone_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = cluster(&dir.path().join("cluster"), 3, SNAPSHOTS);
+    let beside = |member: &Member, name| member.data_dir().with_extension(name);
+    let exchange = |member: &Member, aside, with| {
+        fs::rename(member.data_dir(), beside(member, aside)).unwrap();
+        fs::rename(beside(member, with), member.data_dir()).unwrap();
     };
-    await_value("the alert", status, |it| {
-        it.code == Some(6) && it.out.contains("keeps them in version-2.lost-")
-    });
-    release(member, dir.path(), &lost);
+    write(&cluster[0], "shared", 3);
+    cluster.kill_all().unwrap();
+    for member in &cluster.members {
+        output_of(
+            Command::new("cp")
+                .arg("-a")
+                .arg(member.data_dir())
+                .arg(beside(member, "backup")),
+        )
+        .unwrap();
+    }
+    cluster.restart_all().unwrap();
+    write(&cluster[0], "old", 10);
+    cluster[0].stop().unwrap();
+    cluster.kill_all().unwrap();
+    for member in &cluster.members {
+        exchange(member, "undone", "backup");
+    }
+    cluster.restart_all().unwrap();
+    write(&cluster[1], "new", 30);
+    assert!(has(&cluster[2], "/new0"));
+    await_value(
+        "the new timeline",
+        || roo(&cluster[1], &["status"]).out,
+        |it| it.contains("epoch 10") && it.contains("because all servers were restored"),
+    );
+    cluster[0].stop().unwrap();
+    exchange(&cluster[0], "restored", "undone");
+    cluster[0].restart().unwrap();
+    await_loss(&cluster);
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use roo_proto::lineage::MAX_EPOCHS;
 use roo_testkit::servers::{await_mode, free_ports, output_of};
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
@@ -84,28 +85,17 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     fs::remove_file(one.join("data/roo.meta")).unwrap();
     let _others = new_ensemble(dir.path(), &list);
     prepare(&one, 1, &list);
-    // Two more old copies than the server keeps; one of them cannot be deleted.
-    let oldest = "version-2.replaced-2000-01-01T000000Z";
-    fs::create_dir(one.join("data").join(oldest)).unwrap();
-    for day in 1..=3 {
-        let earlier = format!("data/version-2.replaced-2001-01-0{day}T000000Z/notes");
-        fs::create_dir_all(one.join(earlier)).unwrap();
-    }
     let server = Server::of(&one);
     await_mode(server.address, "follower");
     assert!(!has(&server, "/a"));
     let ended = server.stop();
     ended.assert_err("from the old files in");
-    let removal = format!("{oldest}, because only the newest are kept");
-    ended.assert_err(&removal);
-    let earlier = "cannot remove files that were put aside earlier";
-    ended.assert_err(earlier);
     let identity = fs::read_to_string(one.join("data/roo.meta")).unwrap();
     assert!(!identity.contains("found="), "{identity}");
     let entries = fs::read_dir(one.join("data")).unwrap();
     let mut kept = entries.map(|entry| entry.unwrap().path()).filter(|path| {
         let name = path.file_name().unwrap().to_str().unwrap();
-        name.starts_with("version-2.replaced-202")
+        name.starts_with("version-2.lost-")
     });
     let kept = kept.next().unwrap();
     // A server starts from the old data.
@@ -114,6 +104,29 @@ fn data_that_may_belong_to_the_ensemble_is_replaced_and_backed_up() {
     fs::rename(kept, again.join("data/version-2")).unwrap();
     configure(&again, "");
     assert_has(&again, "/a");
+}
+
+/// Runs servers 2 and 3 for so many epochs that they can't prove to have the data of the earlier ones.
+fn outlive_lineage(dir: &Path, list: &str) {
+    const WRITES_PER_EPOCH: u32 = 16;
+    let short_epochs = format!("testing.initialZxid={}", u32::MAX - WRITES_PER_EPOCH);
+    let hurried = list
+        .replace("snapCount=2", &short_epochs)
+        .replace("forceSnapshotSync=true", "");
+    let home = |id: usize| dir.join(id.to_string());
+    let servers = [2, 3].map(|id| {
+        prepare(&home(id), id, &hurried);
+        Server::of(&home(id))
+    });
+    for _ in 0..=MAX_EPOCHS {
+        let mut client = Session::open_soon(servers[0].address).unwrap();
+        // The end of the epoch may interrupt the writes.
+        let _ = (0..WRITES_PER_EPOCH).try_for_each(|_| client.set("/", b"").map(drop));
+    }
+    drop(servers.map(Server::stop));
+    for id in [2, 3] {
+        prepare(&home(id), id, list);
+    }
 }
 
 #[test]
@@ -135,9 +148,16 @@ fn replaced_files_are_purged_before_they_are_kept() {
         client.create(&format!("/{written}"), b"data").unwrap();
         written += 1;
     }
-    // The server misses an election, so it can't be sure that the leader has all of its data.
+    // Two more old copies than the server keeps; one of them cannot be deleted.
+    let oldest = "version-2.replaced-2000-01-01T000000Z";
+    fs::create_dir(one.join("data").join(oldest)).unwrap();
+    for day in 1..=3 {
+        let earlier = format!("data/version-2.replaced-2001-01-0{day}T000000Z/notes");
+        fs::create_dir_all(one.join(earlier)).unwrap();
+    }
     signal(server.id(), "STOP");
     drop(others.map(Server::stop));
+    outlive_lineage(dir.path(), &list);
     let others = ["2", "3"].map(|id| Server::of(&dir.path().join(id)));
     await_mode(others[0].address, "");
     let mut client = others[0].session();
@@ -147,7 +167,12 @@ fn replaced_files_are_purged_before_they_are_kept() {
         let found = Session::open(server.address).and_then(|mut client| client.exists("/later"));
         found.unwrap_or(false)
     });
-    let kept = data.join(&names(&data, "version-2.replaced-")[0]);
+    let ended = server.stop();
+    let removal = format!("{oldest}, because only the newest are kept");
+    ended.assert_err(&removal);
+    let earlier = "cannot remove files that were put aside earlier";
+    ended.assert_err(earlier);
+    let kept = data.join(&names(&data, "version-2.replaced-202")[0]);
     // Three remain. One that was being written, and one that was due, may have joined them.
     let snapshots = names(&kept, "snapshot.");
     assert!((3..=5).contains(&snapshots.len()), "{snapshots:?}");

@@ -128,7 +128,7 @@ pub(super) fn lost_commits(Server { name, status, .. }: &Server<'_>) -> Option<F
              {dirs}"
         ),
         "clients were told that these writes had succeeded",
-        "recover them with `roo restore`, and then move that directory away",
+        "list them with `roo log lost`, recover them with `roo restore`, and then move that directory away",
     ))
 }
 

@@ -6,7 +6,7 @@ use crate::health::tests::{
     SERVERS, disk, follower, full, leader, looking, member, report, status, stopped, unreachable,
 };
 use crate::responses::{Diagnosis, Problem};
-use crate::status::{BackupStatus, Latency, Refusal};
+use crate::status::{BackupStatus, Latency, Learner, Product, Refusal};
 
 type Change = fn(&mut ServerStatus, &mut Details);
 
@@ -303,4 +303,49 @@ fn the_worst_findings_come_first() {
     let findings = status(vec![closed, stopped("2")]).findings;
     let severities = Vec::from_iter(findings.iter().map(|finding| finding.severity));
     assert_eq!(severities, [Severity::Error, Severity::Note]);
+}
+
+#[test]
+fn a_mixed_ensemble_is_told_which_checks_are_off() {
+    let server = |id: i64, product| {
+        report(
+            &id.to_string(),
+            Ok(ServerStatus {
+                product,
+                ..follower(id)
+            }),
+        )
+    };
+    let beside_apache = |product| {
+        find(
+            Rule::ApacheMembers,
+            vec![server(1, product), server(2, Product::Apache)],
+        )
+    };
+    assert_eq!(beside_apache(Product::Apache), None);
+    let problem = beside_apache(Product::RooKeeper).unwrap().problem;
+    assert!(
+        problem.starts_with("Apache ZooKeeper runs on server 2, without"),
+        "{problem}"
+    );
+}
+
+#[test]
+fn a_leader_reports_a_member_with_other_data_until_it_joins() {
+    let found = |learner| {
+        let mut status = ServerStatus {
+            role: Role::Leader,
+            ..follower(1)
+        };
+        member(&mut status).peers = vec![Peer {
+            has_other_history: true,
+            ..unreachable(3)
+        }];
+        member(&mut status).learners = Some(vec![Learner {
+            id: learner,
+            ..Learner::default()
+        }]);
+        find(Rule::OtherHistory, vec![report("1", Ok(status))])
+    };
+    assert!(found(2).is_some() && found(3).is_none());
 }

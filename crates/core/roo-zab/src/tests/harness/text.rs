@@ -67,6 +67,7 @@ pub(super) fn message_text(from: ServerId, to: ServerId, message: &Message) -> S
             let epoch = current_epoch.map_or("-1".to_string(), |epoch| epoch.to_string());
             format!("ACKEPOCH {} epoch {epoch}", short(*last_zxid))
         }
+        Message::Lineage { .. } => "LINEAGE".to_string(),
         Message::Fetch { after } => format!("FETCH {}", short(*after)),
         Message::Diff { upto } => format!("DIFF {}", short(*upto)),
         Message::Trunc { to } => format!("TRUNC {}", short(*to)),

@@ -1,0 +1,64 @@
+//! Health rules for histories that have branched off, or that can't be compared.
+
+use roo_proto::lineage::Branch;
+
+use super::{Server, server_names};
+use crate::health::View;
+use crate::health::finding::{Finding, error, note};
+use crate::status::{Peer, Product, Role};
+
+/// Finds a member with unrelated data that hasn't joined. One that has reports its lost writes itself.
+pub(super) fn other_history(server: &Server<'_>, peer: &Peer) -> Option<Finding> {
+    let id = peer.id.filter(|_| peer.has_other_history)?;
+    let learners = server.status.ensemble.as_ref()?.learners.as_ref()?;
+    learners.iter().all(|it| it.id != id).then(|| {
+        error(
+            format!(
+                "server {} leads with data that began independently of the data on server {id}",
+                server.name
+            ),
+            "clients don't see the writes that the other server has",
+            "see that server's log, and keep its data directory until you know which data is right",
+        )
+    })
+}
+
+/// Says where the history last branched off.
+pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
+    let mut leaders = view.statuses().filter(|it| it.role == Role::Leader);
+    Vec::from_iter(leaders.find_map(|status| {
+        let timeline = status.ensemble.as_ref()?.timeline.as_ref()?;
+        let cause = match Branch::from_name(&timeline.cause)? {
+            Branch::FirstStart => return None,
+            Branch::Restore => "all servers were restored or moved",
+            Branch::ForcedRecovery => "`roo recover` was run",
+        };
+        let (epoch, after) = (timeline.epoch, timeline.after?);
+        Some(note(
+            format!("epoch {epoch} began a new timeline after zxid {after}, because {cause}"),
+            "any later writes of the previous timeline were given up",
+            "if a server returns with such writes, `roo log lost` lists them",
+        ))
+    }))
+}
+
+/// Says which protections are off in a mixed ensemble.
+pub(super) fn apache_members(view: &View<'_>) -> Vec<Finding> {
+    let running = |product| {
+        view.responding()
+            .filter(move |it| it.status.product == product)
+    };
+    let is_mixed =
+        running(Product::Apache).next().is_some() && running(Product::RooKeeper).next().is_some();
+    Vec::from_iter(is_mixed.then(|| {
+        let names = server_names(running(Product::Apache).map(|it| it.name));
+        note(
+            format!(
+                "Apache ZooKeeper runs on {names}, without the checks for emptied, copied and \
+                 rolled-back directories, for diverged histories, and for differing data"
+            ),
+            "a mistake with a data directory can lose writes without an alert",
+            "complete the migration before you restore or replace a data directory",
+        )
+    }))
+}
