@@ -106,8 +106,8 @@ impl Replica {
 
     /// Counts the log records that were replayed at startup towards the next snapshot. Otherwise a
     /// server that is restarted regularly might never take one.
-    pub const fn count_replayed(&mut self, records: u64, bytes: u64) {
-        self.server.snapshotting.set_replayed(records, bytes);
+    pub const fn count_replayed(&mut self, records: u64, bytes: u64, logs: usize) {
+        self.server.snapshotting.set_replayed(records, bytes, logs);
     }
 
     /// Starts looking for a leader. Does nothing without an ensemble.

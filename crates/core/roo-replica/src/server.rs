@@ -190,12 +190,13 @@ impl Server {
 
     /// Sends a record to the log. Returns whether a snapshot is due.
     pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes) -> bool {
-        let is_due = self.snapshotting.on_append(record.len());
+        // Only a snapshot begins a new log, so that the newest few logs reach back to a snapshot.
+        let is_due = self.snapshotting.on_append(record.len()) && self.snapshotting.is_worthwhile();
         self.effects.push(Effect::Append { zxid, record });
         if is_due {
             self.effects.push(Effect::RollLog);
         }
-        is_due && self.snapshotting.is_worthwhile()
+        is_due
     }
 
     /// Persists the epoch that a standalone server's zxids have reached. Otherwise the server

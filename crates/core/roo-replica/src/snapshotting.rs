@@ -6,6 +6,10 @@
 /// as long as loading a few znodes, so the replay adds at most about 50 % to the startup time.
 const ZNODES_PER_RECORD: u64 = 10;
 
+/// A snapshot is due when a start would need this many logs. Each restart adds a log, and cleanup
+/// scripts for Apache ZooKeeper, which takes a snapshot at every start, often keep only three.
+const MAX_LOGS: usize = 3;
+
 /// Counts appended records, and decides when to roll the log and take a snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotSchedule {
@@ -13,17 +17,17 @@ pub(crate) struct SnapshotSchedule {
     bytes_limit: u64,
     /// The state of the random number generator.
     random: u64,
-    /// The number of records since the log was last rolled.
+    /// The number of records in this interval.
     count: u64,
-    /// The number of bytes since the log was last rolled.
+    /// The number of bytes in this interval.
     bytes: u64,
-    /// The log is rolled when `count` exceeds this random threshold.
+    /// The interval ends when `count` exceeds this random threshold.
     count_due: u64,
-    /// The log is rolled when `bytes` exceeds this random threshold.
+    /// The interval ends when `bytes` exceeds this random threshold.
     bytes_due: u64,
     /// The number of znodes; 0 unless the snapshot interval scales with the size of the tree.
     znodes: u64,
-    /// The records and bytes in finished log files since the last complete snapshot began.
+    /// The records and bytes in finished intervals since the last complete snapshot began.
     logged: (u64, u64),
     /// The part of `logged` that the running snapshot contains.
     ///
@@ -31,6 +35,10 @@ pub(crate) struct SnapshotSchedule {
     covered: (u64, u64),
     /// The records and bytes replayed at startup, until `on_serving` counts them.
     replayed: (u64, u64),
+    /// The number of logs that were replayed at startup; 0 once a snapshot has begun.
+    replayed_logs: usize,
+    /// Whether a record has been appended since the start, which begins a new log.
+    has_new_log: bool,
     /// A random number that varies the snapshot interval of a large tree.
     jitter: u64,
     is_running: bool,
@@ -55,6 +63,8 @@ impl SnapshotSchedule {
             logged: (0, 0),
             covered: (0, 0),
             replayed: (0, 0),
+            replayed_logs: 0,
+            has_new_log: false,
             jitter: seed,
             is_running: false,
             is_outdated: false,
@@ -91,8 +101,9 @@ impl SnapshotSchedule {
         if n == 0 { 0 } else { self.random % n }
     }
 
-    /// Counts a record. Returns true if it's time for a new log file, and maybe a new snapshot.
+    /// Counts a record. Returns true if it ends an interval, so that a snapshot may be due.
     pub(crate) fn on_append(&mut self, bytes: usize) -> bool {
+        self.has_new_log = true;
         self.count += 1;
         self.bytes += bytes as u64;
         let due =
@@ -104,9 +115,15 @@ impl SnapshotSchedule {
         due
     }
 
-    /// Stores how many records and bytes were replayed from the log at startup.
-    pub(crate) const fn set_replayed(&mut self, records: u64, bytes: u64) {
+    /// Stores how many records, bytes and logs were replayed at startup.
+    pub(crate) const fn set_replayed(&mut self, records: u64, bytes: u64, logs: usize) {
         self.replayed = (records, bytes);
+        self.replayed_logs = logs;
+    }
+
+    /// Whether restarts have added so many logs that a snapshot is due.
+    pub(crate) fn has_too_many_logs(&self) -> bool {
+        self.replayed_logs + usize::from(self.has_new_log) >= MAX_LOGS
     }
 
     /// Adds the replayed records to the counters. This waits until the server is serving, because a
@@ -120,6 +137,7 @@ impl SnapshotSchedule {
     /// The leader's snapshot has replaced the log.
     pub(crate) const fn on_installed(&mut self) {
         (self.logged, self.covered, self.replayed) = ((0, 0), (0, 0), (0, 0));
+        self.replayed_logs = 0;
     }
 
     /// Makes the intervals depend on the size of the tree.
@@ -141,6 +159,7 @@ impl SnapshotSchedule {
     pub(crate) fn try_start(&mut self) -> bool {
         if !self.is_running {
             self.covered = self.logged;
+            self.replayed_logs = 0;
         }
         !core::mem::replace(&mut self.is_running, true)
     }
@@ -202,7 +221,7 @@ mod tests {
     fn replayed_records_count_once_the_server_serves() {
         for is_installed in [false, true] {
             let mut schedule = of_a_large_tree();
-            schedule.set_replayed(10_000, 10_000);
+            schedule.set_replayed(10_000, 10_000, 1);
             // A catch-up.
             for _ in 0..300 {
                 schedule.on_append(1);
@@ -224,6 +243,19 @@ mod tests {
         assert!(records_until_snapshot(&mut schedule) <= 101);
         schedule.on_ended(true);
         assert!(records_until_snapshot(&mut schedule) > 5_000);
+    }
+
+    #[test]
+    fn the_third_log_makes_one_snapshot_due() {
+        for logs in 0..5 {
+            let mut schedule = of_a_large_tree();
+            schedule.set_replayed(5, 5, logs);
+            assert_eq!(schedule.has_too_many_logs(), logs >= 3);
+            schedule.on_append(1);
+            assert_eq!(schedule.has_too_many_logs(), logs >= 2);
+            assert!(schedule.try_start());
+            assert!(!schedule.has_too_many_logs());
+        }
     }
 
     #[test]

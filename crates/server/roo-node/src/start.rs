@@ -407,7 +407,8 @@ impl Node {
             {
                 replica.suspect_tree();
             }
-            replica.count_replayed(opened.replayed.records, opened.replayed.bytes);
+            let replayed = &opened.replayed;
+            replica.count_replayed(replayed.records, replayed.bytes, replayed.files.len());
             replica
         } else if self.config.member.is_some() {
             tracing::warn!(

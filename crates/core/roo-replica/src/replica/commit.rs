@@ -18,7 +18,7 @@ use roo_zab::{Proposal, Zab};
 use super::Replica;
 use super::read_path::execute_queued_read;
 use super::roles::{Ready, RoleState};
-use crate::effect::{CloseReason, Deliveries, Effect};
+use crate::effect::{CloseReason, Deliveries, Effect, Role};
 use crate::event::ConnId;
 use crate::keeper_reply::{KeeperReply, Part, put_multi};
 use crate::peer_message::{PeerMessage, ToLearner};
@@ -95,6 +95,10 @@ impl Replica {
         }
         if self.role().is_serving() {
             self.server.snapshotting.on_serving();
+            // In read-only mode, the state may contain changes that will never be committed.
+            if self.server.snapshotting.has_too_many_logs() && self.role() != Role::ReadOnly {
+                self.server.take_snapshot();
+            }
         }
         if self.server.config.scales_snap_count {
             self.server.snapshotting.set_znodes(state.tree.node_count());
