@@ -5,6 +5,7 @@
 //! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
 //! - [`peer_inbox`][]: messages from other servers
 //! - `history_thread`: reads the log for learners
+//! - `salvage_thread`: rebuilds a damaged log together with the other servers
 
 pub(crate) mod dispatcher;
 pub(crate) mod history_thread;
@@ -13,3 +14,4 @@ pub mod peer_inbox;
 mod peer_logins;
 pub(crate) mod replica_loop;
 pub(crate) mod replica_metrics;
+pub(crate) mod salvage_thread;

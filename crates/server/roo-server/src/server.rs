@@ -53,6 +53,7 @@ use crate::replication::member::{self, Peers};
 use crate::replication::peer_inbox::SliceChannel;
 use crate::replication::replica_loop::ReplicaLoop;
 use crate::replication::replica_metrics::ReplicaMetrics;
+use crate::replication::salvage_thread::SalvageThread;
 use crate::shared::applied_state::AppliedState;
 use crate::shared::backup_state::BackupState;
 use crate::shared::clients::Clients;
@@ -218,6 +219,7 @@ impl BoundServer {
             sync_timer: Arc::new(SyncTimer::new(clock)),
             disk_usage: DiskUsageCache::default(),
             scrub: Arc::default(),
+            salvage: Arc::default(),
             has_digest_mismatch: false.into(),
             has_secret_passwords: passwords.are_secret,
             ensemble: Arc::new(EnsembleView {
@@ -452,7 +454,7 @@ impl Starter {
         let storage_thread = Self::spawn_storage(&storage)?;
         let slices = peers.as_ref().map(|peers| Arc::clone(&peers.inbox.slices));
         let mut threads = Vec::new();
-        let history = self.spawn_history(links.as_ref(), &mut threads)?;
+        let history = self.spawn_log_readers(links.as_ref(), &storage, &mut threads)?;
         let replica_thread = self.spawn_replica(replica, &storage, &snapshots, peers, history)?;
         threads.push(spawn("snapshots", move || snapshot_thread.run())?);
         if self.node.is_snapshot_due() {
@@ -579,15 +581,22 @@ impl Starter {
         Ok(())
     }
 
-    /// Starts the thread that reads the log for learners, if this server may have any.
-    fn spawn_history(
+    /// Starts the threads that read the log for other servers, if there may be any.
+    fn spawn_log_readers(
         &self,
         links: Option<&Arc<PeerLinks>>,
+        storage: &Arc<Storage>,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<Option<Sender<HistoryJob>>> {
         let Some(links) = links else {
             return Ok(None);
         };
+        let thread = SalvageThread {
+            shared: Arc::clone(&self.shared),
+            storage: Arc::clone(storage),
+            links: Arc::clone(links),
+        };
+        threads.push(spawn("salvage", move || thread.run())?);
         let thread = HistoryThread {
             shared: Arc::clone(&self.shared),
             links: Arc::clone(links),

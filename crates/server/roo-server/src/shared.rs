@@ -44,6 +44,7 @@ use roo_sasl::SaslServer;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::health::Health;
+use roo_store::salvage;
 use roo_telemetry::audit::{Audit, AuditLog};
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::{DiskUsageCache, SyncTimer};
@@ -74,6 +75,8 @@ pub struct Shared {
     pub sync_timer: Arc<SyncTimer>,
     pub(crate) disk_usage: DiskUsageCache,
     pub(crate) scrub: Arc<ScrubState>,
+    /// The records that this server offers to others whose logs are damaged.
+    pub(crate) salvage: Arc<salvage::Source>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].
     pub(crate) has_digest_mismatch: AtomicBool,
     /// Whether the passwords of new sessions depend on a secret. It never becomes false again.

@@ -17,6 +17,7 @@
 //! - [`store`][]: all writes of a running server; [`scrub`]: checking its files for damage
 //! - [`history_replacement`][]: moving obsolete or damaged files aside; [`replaced_files`]: the
 //!   directories that keep them
+//! - [`salvage`][]: rebuilding a damaged log from the records of all servers
 //! - [`history`][]: reading the log for another server
 //! - [`epoch_file`][]: the accepted and the current epoch
 //! - [`ensemble_file`][]: the ensemble in which this server last served
@@ -51,6 +52,7 @@ pub mod recovery;
 pub mod replaced_files;
 pub mod retention;
 pub mod rewriting;
+pub mod salvage;
 pub mod scrub;
 pub mod sim_disk;
 pub mod small_file;

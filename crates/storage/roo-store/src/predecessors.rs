@@ -56,6 +56,24 @@ impl Predecessors {
             && !injected_bugs::has(Bug::RevivedChanges)
     }
 
+    /// The zxid after `zxid`, in a history that has reached at least `last_epoch`. `None` if `zxid`
+    /// isn't part of it, or an epoch in between is unknown.
+    pub(crate) fn successor(&self, zxid: Zxid, last_epoch: u32) -> Option<Zxid> {
+        let mut epoch = last_epoch.max(self.0.keys().next_back().copied().unwrap_or(0));
+        while epoch > zxid.epoch() {
+            let predecessor = *self.0.get(&epoch)?;
+            // A zxid with the counter 0 isn't a record: it marks the start of its epoch.
+            if predecessor == zxid || (predecessor < zxid && zxid.counter() == 0) {
+                return Some(Zxid::new(epoch, 1));
+            }
+            if predecessor < zxid || predecessor.counter() == 0 || predecessor.epoch() >= epoch {
+                return None;
+            }
+            epoch = predecessor.epoch();
+        }
+        (epoch == zxid.epoch()).then(|| zxid.next())
+    }
+
     /// Whether the predecessor of an epoch is known.
     pub(crate) fn has(&self, epoch: u32) -> bool {
         self.0.contains_key(&epoch)

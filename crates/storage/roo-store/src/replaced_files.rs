@@ -44,12 +44,16 @@ impl Reason {
     /// How many directories with this reason to keep; `None` if the server never removes one.
     const fn limit(self) -> Option<usize> {
         match self {
-            Self::Replaced | Self::Damaged => Some(3),
+            Self::Replaced => Some(3),
+            Self::Damaged => Some(MAX_DAMAGED_DIRS),
             Self::Cut => Some(8),
             Self::Lost => None,
         }
     }
 }
+
+/// How many directories with damaged files are kept.
+pub(crate) const MAX_DAMAGED_DIRS: usize = 3;
 
 /// Maximum total size of the older directories, in bytes; the newest one is kept whatever its size.
 const MAX_OLDER_BYTES: u64 = 4 << 30;
@@ -107,6 +111,16 @@ pub(crate) fn directories(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
     Reason::ALL
         .map(|kind| list_directories(disk, &dir, kind))
         .concat()
+}
+
+/// The directories with damaged files of `dir` from `date` or later.
+pub(crate) fn damaged_since(disk: &dyn Disk, dir: &Path, date: &str) -> Vec<PathBuf> {
+    let mut dirs = directories(disk, dir);
+    dirs.retain(|dir| {
+        let name = dir.file_name().and_then(|name| name.to_str());
+        name.and_then(|name| date_of(name, Reason::Damaged)) >= Some(date)
+    });
+    dirs
 }
 
 /// The names of the directories with damaged or replaced files from `date` or later.

@@ -64,6 +64,9 @@ pub struct StoredState {
     /// The recovery status and recent damage. A recovery is saved here before any part of the
     /// history is moved aside for it.
     pub health: Health,
+    /// The date in the name of the first directory to which the current recovery has moved lost
+    /// records. Older directories may belong to another history. Meaningless without a recovery.
+    pub damaged_since: Option<String>,
     /// Whether an operator has ended a recovery with `roo recover`, and no epoch has been adopted
     /// since.
     pub is_forced: bool,
@@ -165,6 +168,7 @@ impl StoredState {
                     highest_known_position: highest_known,
                 });
             }
+            "damaged_since" => self.damaged_since = Some(value.to_owned()),
             "finding" => {
                 let (time, what) = value.split_once(' ')?;
                 self.health.add(WallTime(time.parse().ok()?), what);
@@ -237,6 +241,9 @@ impl StoredState {
         }
         if let Some(time) = self.health.forced_at {
             line(format_args!("forced_at={}", time.0));
+        }
+        if let Some(date) = &self.damaged_since {
+            line(format_args!("damaged_since={date}"));
         }
         for finding in &self.health.findings {
             line(format_args!("finding={} {}", finding.time.0, finding.what));

@@ -213,6 +213,45 @@ fn operators_see_a_repair_from_its_beginning_to_its_end() {
 }
 
 #[test]
+fn nothing_is_lost_if_all_servers_have_different_damage() {
+    const NODES: usize = 40;
+    let three = ThreeServers::new();
+    let servers = three.start_all();
+    let mut client = Session::open_soon(three.address(1)).unwrap();
+    let create = |number| client.create(&format!("/{number}"), &[7; 2000]).unwrap();
+    let last = (0..NODES).map(create).max().unwrap();
+    for id in 1..=3 {
+        await_true("the server has logged everything", || {
+            let state = StoredState::read(&OsDisk, &three.home(id).join("data/version-2"));
+            state.is_ok_and(|state| state.unwrap().durable_mark.0 >= last)
+        });
+    }
+    drop(servers);
+    for id in 1..=3 {
+        let newest = |kind| {
+            files_by_zxid(&three.home(id).join("data"), kind)
+                .unwrap()
+                .pop()
+                .unwrap()
+        };
+        Damage::FlippedBit(5000 * id).apply(&newest("log")).unwrap();
+        Damage::ZeroedBlock(70_000 - 13_000 * id)
+            .apply(&newest("log"))
+            .unwrap();
+        if id == 3 {
+            Damage::FlippedBit(40).apply(&newest("snapshot")).unwrap();
+        }
+    }
+
+    let _servers = three.start_all();
+    for id in 1..=3 {
+        assert_eq!(count(three.address(id)), NODES);
+        assert_eq!(three.metric(id, "roo_lost_commits"), "0");
+        assert_eq!(three.metric(id, "roo_digest_mismatch"), "0");
+    }
+}
+
+#[test]
 fn an_emptied_directory_is_not_reported_as_damage() {
     let three = ThreeServers::new();
     let [_one, two, third] = three.start_all();

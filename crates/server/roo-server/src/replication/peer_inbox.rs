@@ -12,18 +12,20 @@ use roo_peer::{ClientPortNumbers, ClusterId, PeerEvent, PeerEvents};
 use roo_proto::ids::ServerId;
 use roo_replica::event::Event;
 use roo_replica::peer_message::PeerMessage;
+use roo_store::salvage;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::in_ms;
 use roo_zab::message::{LinkId, PeerKind};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use crate::replication::salvage_thread;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::peer_table::Refusal;
 use crate::storage::host::{SlicePart, or_abort};
 
-/// The maximum number of concurrent queries from other servers' consoles. Further ones are refused.
+/// The maximum number of concurrent queries from other servers. Further ones are refused.
 const MAX_CONCURRENT_QUERIES: usize = 4;
 
 /// Exit code of a server that cannot listen for other servers. Java: `ExitCode`.
@@ -218,10 +220,8 @@ impl PeerEvents for PeerInbox {
         peers.lock().set_client_ports(peer, ports);
     }
 
-    fn on_query(&self, _: ServerId, query: Bytes, response: oneshot::Sender<Bytes>) {
-        let Some(console) = self.shared.console() else {
-            return;
-        };
+    fn on_query(&self, peer: ServerId, query: Bytes, response: oneshot::Sender<Bytes>) {
+        let shared = Arc::clone(&self.shared);
         let running = Arc::clone(&self.running_queries);
         if running.fetch_add(1, Ordering::Relaxed) >= MAX_CONCURRENT_QUERIES {
             running.fetch_sub(1, Ordering::Relaxed);
@@ -230,8 +230,13 @@ impl PeerEvents for PeerInbox {
         }
         // Don't block the links' async threads, on which replication depends.
         spawn_blocking(move || {
+            let answer = if salvage::Source::accepts(&query) {
+                salvage_thread::answer(&shared, peer, &query)
+            } else {
+                shared.console().map(|console| console.respond(&query))
+            };
             // The server that asked may have closed the connection.
-            let _ = response.send(console.respond(&query).into());
+            let _ = response.send(answer.unwrap_or_default().into());
             running.fetch_sub(1, Ordering::Relaxed);
         });
     }

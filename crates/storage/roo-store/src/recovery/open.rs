@@ -164,7 +164,12 @@ impl<'a> Startup<'a> {
     /// Collects the reasons not to trust the files, and computes the new content of `roo.state`.
     fn assess(&mut self, scan: &Scan, matches_digest: bool) -> Result<(), StoreError> {
         let last = scan.replayed.last;
+        if self.state.health.recovering.is_none() {
+            self.state.damaged_since = None;
+        }
         if let Some(loss) = &scan.loss {
+            let date = &self.settings.date;
+            self.state.damaged_since.get_or_insert_with(|| date.clone());
             self.plan
                 .recovery_reasons
                 .insert(0, (Cause::Damage, loss.error.clone()));
@@ -393,7 +398,7 @@ impl<'a> Startup<'a> {
         );
         let is_damaged = scan.loss.is_some() || !scan.rejected.is_empty();
         let kept = is_damaged
-            .then(|| salvage(&mut store, disk, dir, settings, scan))
+            .then(|| quarantine(&mut store, disk, dir, settings, scan))
             .transpose()?;
         let snapshot = scan.snapshot.as_ref();
         let snapshot_path = snapshot.map(|file| file.path.as_path());
@@ -503,7 +508,7 @@ fn remove_marker_files(disk: &dyn Disk, dir: &DataDir, is_member: bool) -> Resul
 /// Records the damage in `roo.state`, and then moves the unusable files aside. The predecessors of
 /// the lost epochs stay until new records are appended, so that logs that are put back can be
 /// verified.
-fn salvage(
+fn quarantine(
     store: &mut Store,
     disk: &dyn Disk,
     dir: &DataDir,

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use roo_proto::recovery::Position;
+
 use super::Store;
 use crate::disk::Disk;
 use crate::epoch_file::{self, EpochFile};
@@ -13,6 +15,7 @@ use crate::file_name::{SnapshotFile, list_logs};
 use crate::history_replacement::{move_logs, move_snapshots};
 use crate::log_location::{self, LogLocation, PAIR_FILE};
 use crate::replaced_files::ReplacedFiles;
+use crate::salvage::KnownHistory;
 use crate::scrub::{Baseline, UncachedDisk};
 use crate::small_file;
 
@@ -28,6 +31,28 @@ impl Store {
             is_member: self.state.member.is_some(),
             unverified_snapshots: self.unverified_snapshots.clone(),
             max_payload: self.max_payload,
+        })
+    }
+
+    /// What a salvage begins with; `None` for a standalone server.
+    #[must_use]
+    pub fn known_history(&self) -> Option<KnownHistory> {
+        let ((me, epochs), recovering) = (self.state.member?, self.health().recovering);
+        let position = Position {
+            epoch: epochs.current,
+            zxid: self.last,
+        };
+        Some(KnownHistory {
+            me,
+            logs: self.dir.logs.clone(),
+            max_payload: self.max_payload,
+            revision: self.revision,
+            position,
+            highest_known: recovering
+                .map_or(position, |it| it.highest_known_position.max(position)),
+            cause: recovering.map(|it| it.cause),
+            predecessors: self.state.predecessors.clone(),
+            damaged_since: recovering.and(self.state.damaged_since.clone()),
         })
     }
 
