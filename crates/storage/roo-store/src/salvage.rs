@@ -63,6 +63,8 @@ pub struct KnownHistory {
     pub(crate) highest_known: Position,
     pub(crate) cause: Option<Cause>,
     pub(crate) predecessors: Predecessors,
+    /// The tokens of the epochs in the lineage.
+    pub(crate) tokens: BTreeMap<u32, u64>,
     pub(crate) damaged_since: Option<String>,
 }
 
@@ -110,7 +112,10 @@ impl Salvage {
     /// Begins a salvage, which offers its records through `source` until it's dropped.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, history: KnownHistory, source: Arc<Source>) -> Self {
-        let mut status = Status::default();
+        let mut status = Status {
+            tokens: history.tokens.clone(),
+            ..Status::default()
+        };
         if !history.cause.is_some_and(Cause::needs_snapshot) {
             status.position = history.position;
         }
@@ -144,7 +149,7 @@ impl Salvage {
         let with_status = |peer| Some((peer, query_status(host, peer)?));
         let mut servers: BTreeMap<_, _> =
             host.peers().into_iter().filter_map(with_status).collect();
-        let peers: Vec<ServerId> = servers.keys().copied().collect();
+        let peers = servers.clone();
         let me = self.history.me;
         servers.insert(me, self.status.clone());
         let candidates = || servers.iter().filter(|(id, _)| host.may_lead(**id));
@@ -190,7 +195,11 @@ impl Salvage {
     }
 
     /// Reads and rebuilds as much as possible. Returns whether all queries were answered.
-    fn advance(&mut self, host: &dyn Host, peers: Vec<ServerId>) -> Result<bool, StoreError> {
+    fn advance(
+        &mut self,
+        host: &dyn Host,
+        peers: BTreeMap<ServerId, Status>,
+    ) -> Result<bool, StoreError> {
         if self.logs.is_none() {
             // An error isn't repeated in the next round.
             self.logs = Some(Vec::new());
@@ -200,6 +209,7 @@ impl Salvage {
             disk: Arc::clone(&self.disk),
             source: Arc::clone(&self.source),
             max_payload: self.history.max_payload,
+            tokens: self.history.tokens.clone(),
             host,
             peers,
             has_all_answers: true,
@@ -317,8 +327,9 @@ struct Finder<'a> {
     disk: Arc<dyn Disk>,
     source: Arc<Source>,
     max_payload: usize,
+    tokens: BTreeMap<u32, u64>,
     host: &'a dyn Host,
-    peers: Vec<ServerId>,
+    peers: BTreeMap<ServerId, Status>,
     has_all_answers: bool,
 }
 
@@ -326,9 +337,13 @@ impl Finder<'_> {
     /// Returns the record `zxid` and some that follow it; none if no server offers it.
     fn find(&mut self, zxid: Zxid) -> Vec<HistoryRecord> {
         let mut records = self.source.read(self.disk.as_ref(), zxid);
-        let mut peers = self.peers.iter();
+        let token = self.tokens.get(&zxid.epoch());
+        let mut peers = self
+            .peers
+            .iter()
+            .filter(|(_, it)| it.may_offer(zxid.epoch(), token));
         while records.is_empty()
-            && let Some(peer) = peers.next()
+            && let Some((peer, _)) = peers.next()
         {
             match self.fetch(*peer, zxid) {
                 Some(fetched) => records = fetched,
@@ -346,8 +361,8 @@ impl Finder<'_> {
         if records.is_empty() {
             return Some(records);
         }
-        // Zxids repeat after a restore, but records don't: they contain the time, a session and
-        // the digest of the tree.
+        // Not every epoch has a token. Zxids repeat after a restore, but records don't: they
+        // contain the time, a session and the digest of the tree.
         for neighbour in self.source.neighbours(zxid) {
             let own = self.source.read(self.disk.as_ref(), neighbour);
             if own

@@ -41,6 +41,8 @@ pub(super) struct Status {
     pub(super) wanted: Position,
     /// The position that it would have with its rebuilt log.
     pub(super) rebuilt: Position,
+    /// The tokens of the epochs in its lineage.
+    pub(super) tokens: BTreeMap<u32, u64>,
     /// Grows whenever it gets further in its logs.
     pub(super) progress: i64,
     /// It has used everything that these servers offered at this progress.
@@ -54,10 +56,21 @@ impl Status {
         self.exhausted_at.contains_key(&me) && self.exhausted_at.iter().all(is_current)
     }
 
+    /// Whether this server has begun to offer records, and its `epoch` may be the one with `token`.
+    pub(super) fn may_offer(&self, epoch: u32, token: Option<&u64>) -> bool {
+        let tokens = self.tokens.get(&epoch).zip(token);
+        self.progress > 0 && tokens.is_none_or(|(own, wanted)| own == wanted)
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         for position in [self.position, self.wanted, self.rebuilt] {
             put_i32(out, position.epoch.cast_signed());
             put_i64(out, position.zxid.0);
+        }
+        put_count(out, self.tokens.len());
+        for (epoch, token) in &self.tokens {
+            put_i32(out, epoch.cast_signed());
+            put_i64(out, token.cast_signed());
         }
         put_i64(out, self.progress);
         for (id, progress) in &self.exhausted_at {
@@ -73,6 +86,11 @@ impl Status {
             Some(Position { epoch, zxid })
         };
         let (position, wanted, rebuilt) = (position()?, position()?, position()?);
+        let mut tokens = BTreeMap::new();
+        for _ in 0..reader.i32().ok()? {
+            let epoch = reader.i32().ok()?.cast_unsigned();
+            tokens.insert(epoch, reader.i64().ok()?.cast_unsigned());
+        }
         let progress = reader.i64().ok()?;
         let entry = || Some((ServerId(reader.i64().ok()?), reader.i64().ok()?));
         let exhausted_at = std::iter::from_fn(entry).collect();
@@ -80,6 +98,7 @@ impl Status {
             position,
             wanted,
             rebuilt,
+            tokens,
             progress,
             exhausted_at,
         })

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use proptest::prelude::*;
+use roo_proto::lineage::EpochStart;
 
 use super::*;
 use crate::disk::SECTOR;
@@ -272,6 +273,25 @@ fn records_of_another_history_are_refused() {
             Member::new(2, &other),
         ];
         assert_eq!(salvage(&members), None, "{index}");
+    }
+}
+
+#[test]
+fn tokens_distinguish_histories_without_a_common_record() {
+    let history = records(&zxids(1, 1..=2));
+    for other_token in [1, 2] {
+        let members = pair(&history, &[0], &[1]);
+        for (member, token) in members.iter().zip([1, other_token]) {
+            let mut server = member.start();
+            server.store.state.lineage.push(EpochStart {
+                epoch: 1,
+                token,
+                predecessor: Zxid::ZERO,
+                branch: None,
+            });
+            server.store.save().unwrap();
+        }
+        assert_eq!(salvage(&members).is_some(), other_token == 1);
     }
 }
 

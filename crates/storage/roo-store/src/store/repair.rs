@@ -42,6 +42,7 @@ impl Store {
             epoch: epochs.current,
             zxid: self.last,
         };
+        let lineage = self.state.lineage.epochs().iter();
         Some(KnownHistory {
             me,
             logs: self.dir.logs.clone(),
@@ -52,6 +53,7 @@ impl Store {
                 .map_or(position, |it| it.highest_known_position.max(position)),
             cause: recovering.map(|it| it.cause),
             predecessors: self.state.predecessors.clone(),
+            tokens: lineage.map(|it| (it.epoch, it.token)).collect(),
             damaged_since: recovering.and(self.state.damaged_since.clone()),
         })
     }
