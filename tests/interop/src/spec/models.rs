@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 
-use self::Model::{Epochs, Leases, Membership, Requests, Storage};
+use self::Model::{Directories, Epochs, Leases, Membership, Requests, Storage};
 use super::tlc::{Check, Outcome, source};
 use super::trace::{self, Trace};
 
@@ -17,6 +17,9 @@ enum Model {
     Epochs(Servers, &'static [&'static str], [u8; 3]),
     /// `Membership.tla`: the changes of the ensemble, and epochs and records.
     Membership(Changes, [u8; 2]),
+    /// `Directories.tla`: the first voters, the kinds of operations, and elections, writes and
+    /// operations.
+    Directories(&'static str, &'static [&'static str], [u8; 3]),
     /// `Leases.tla`: the timeout in ticks, and renewals that are under way at once.
     Leases([u8; 2]),
     /// `Requests.tla`: requests, moves of the session and lost links.
@@ -65,12 +68,19 @@ const REPLACEMENT: Changes = Changes {
     candidates: "b",
 };
 
+/// What an operator can do without making a second quorum, and what can make one.
+const DETECTABLE: &[&str] = &["copy", "empty", "restore", "recover"];
+const SPLITTING: &[&str] = &["revert", "initialize", "recover a minority"];
+
 /// Long checks come first, so that none is left running by itself at the end.
 const SMALL: &[Model] = &[
     Epochs(THREE, &["disk", "log", "rollback", "snapshot"], [2, 1, 1]),
     Epochs(THREE, &[], [3, 1, 0]),
     Storage([2, 2, 1, 1]),
     Membership(ANY_OF_THREE, [2, 2]),
+    Directories("a", &["copy", "empty", "restore"], [2, 1, 1]),
+    Directories(THREE.all, DETECTABLE, [2, 2, 1]),
+    Directories(THREE.all, SPLITTING, [2, 1, 1]),
     Leases([12, 1]),
     Requests([2, 1, 2]),
 ];
@@ -85,6 +95,10 @@ const LARGE: &[Model] = &[
     Storage([3, 2, 2, 1]),
     Membership(ANY_OF_THREE, [3, 2]),
     Membership(REPLACEMENT, [2, 3]),
+    Directories("a", &["copy", "empty", "restore"], [3, 1, 1]),
+    Directories("a", &["revert"], [3, 1, 1]),
+    Directories(THREE.all, DETECTABLE, [3, 2, 1]),
+    Directories(THREE.all, SPLITTING, [3, 2, 1]),
     Leases([12, 2]),
     Requests([3, 2, 2]),
 ];
@@ -185,6 +199,37 @@ const BUGS: &[(Model, &[Bug])] = &[
         ],
     ),
     (
+        Directories(THREE.all, &["restore", "recover"], [2, 1, 1]),
+        &[
+            ("trusted copy", COMPLETENESS),
+            ("marks of a copy", "AllVotersCanElect"),
+            ("local recovery", COMPLETENESS),
+        ],
+    ),
+    (
+        Directories(THREE.all, &["empty", "recover"], [2, 1, 1]),
+        &[
+            ("only the commit mark", "NoSilentLoss"),
+            ("purged tail", "LastCopyIsKept"),
+        ],
+    ),
+    (
+        Directories(THREE.all, &["revert"], [3, 0, 1]),
+        &[("no tokens", "HistoriesNeverMix")],
+    ),
+    (
+        Directories("a", &["restore"], [2, 0, 1]),
+        &[("ignored list", "OneLeader")],
+    ),
+    (
+        Directories("a", &["revert"], [2, 0, 1]),
+        &[("list only for copies", "OneLeader")],
+    ),
+    (
+        Directories("a", &["restore"], [2, 1, 1]),
+        &[("copy hears a quorum", COMPLETENESS)],
+    ),
+    (
         Leases([6, 1]),
         &[
             ("unconfirmed lease", ENDS_FIRST),
@@ -273,6 +318,16 @@ impl Model {
                 ),
                 "OneLeaderPerEpoch LeaderCompleteness",
             ),
+            Directories(first, kinds, [elections, writes, operations]) => (
+                "Directories",
+                format!(
+                    "Servers={{a, b, c}} First={{{first}}} Operations={:?} \
+                     MaxElections={elections} MaxWrites={writes} MaxOperations={operations}",
+                    BTreeSet::from_iter(kinds)
+                ),
+                "HistoriesNeverMix NoSilentLoss LastCopyIsKept AllVotersCanElect NoNeedlessAlert \
+                 OneLeader LeaderCompleteness",
+            ),
             Leases([timeout, renewals]) => (
                 "Leases",
                 format!("Timeout={timeout} MaxRenewals={renewals}"),
@@ -299,7 +354,7 @@ impl Model {
             };
             config.push_str(&format!("{kind} {rule}\n"));
         }
-        if module == "Epochs" {
+        if matches!(self, Epochs(..) | Directories(..)) {
             config.push_str("SYMMETRY Symmetry\n");
         }
         Check {

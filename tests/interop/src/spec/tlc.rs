@@ -15,11 +15,12 @@ use crate::clients::programs::environment;
 /// How many lines of TLC's output explain a failure.
 const LAST_LINES: usize = 30;
 
-const MODULES: [&str; 7] = [
+const MODULES: [&str; 8] = [
     "Zxids",
     "Storage",
     "Epochs",
     "Membership",
+    "Directories",
     "Leases",
     "Requests",
     "Trace",
