@@ -97,13 +97,16 @@ impl IsolatedCluster {
     /// Starts all servers, waits until they serve, and returns the leader.
     pub(super) fn start_all(&mut self) -> Result<u8> {
         self.ids().into_iter().try_for_each(|id| self.start(id))?;
+        if self.size == 1 {
+            return self.servers.await_ready().map(|()| 1);
+        }
         self.await_leader()
     }
 
-    /// Whether a server says that it leads.
+    /// Whether a server says that it leads, or is standalone.
     pub(super) fn leads(&self, id: u8) -> bool {
         let response = four_letter_word_within(self.member(id).address(), "srvr", WORD_TIMEOUT);
-        response.is_ok_and(|response| response.contains("Mode: leader"))
+        response.is_ok_and(|it| it.contains("Mode: leader") || it.contains("Mode: standalone"))
     }
 
     /// Waits until one of these servers leads, but no longer than `limit`.

@@ -6,6 +6,9 @@
 mod clients;
 mod directories;
 mod failures;
+mod members;
+mod operator;
+mod restores;
 mod slowness;
 
 use std::time::Duration;
@@ -17,10 +20,12 @@ pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 4] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 6] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
     ("Data directories", directories::SCENARIOS),
+    ("Restores", restores::SCENARIOS),
+    ("New and lost servers", members::SCENARIOS),
     ("Demanding clients", clients::SCENARIOS),
 ];
 
@@ -80,6 +85,12 @@ impl Scenario {
             Goal::SurvivorsUnaffected,
             Goal::NoExpiry,
         ],
+        ..Self::DEFAULT
+    };
+
+    /// The defaults for a standalone server.
+    const STANDALONE: Self = Self {
+        servers: 1,
         ..Self::DEFAULT
     };
 

@@ -1,33 +1,23 @@
-//! An operator copies, moves, restores or loses data directories.
+//! An operator copies, moves, purges or loses data directories.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result};
 use roo_testkit::cluster::Role;
 use roo_testkit::disk::{Damage, files_by_zxid, used_length};
-use roo_testkit::servers::{output_of, pause, roo_binary};
-use roo_testkit::wait::{Wait, wait_until};
-use roo_testkit::wire::{self, op};
+use roo_testkit::servers::{output_of, pause};
 
 use super::Scenario;
-use crate::outages::trial::{Trial, pipeline};
-
-const ALL: &[u8] = &[1, 2, 3];
-
-/// The nodes that must survive, and how their names begin.
-const NODES: usize = 320;
-const PREFIX: &str = "valuable-";
-
-/// How long servers have to elect a leader once they listen.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Long enough for servers to record their progress, and to tell each other about it.
-const SETTLING_TIME: Duration = Duration::from_millis(2500);
+use super::operator::{
+    ALL, ELECTION_TIMEOUT, NODES, PREFIX, REFUSAL_TIME, SETTLING_TIME, SPARE, await_service,
+    check_nodes, copy, count_in_files, count_nodes, create_nodes, data_dir, kill_all,
+    recover_if_waiting, restart_and_check, serves_within, start, stop, wipe_all, write_and_kill,
+    write_nodes,
+};
+use crate::outages::trial::Trial;
 
 /// Starting three more servers on the same machine delays the others.
 const COPIES: Scenario = Scenario {
@@ -36,23 +26,36 @@ const COPIES: Scenario = Scenario {
     ..Scenario::HARMLESS
 };
 
-const OPEN: Scenario = Scenario {
-    is_open: true,
-    ..Scenario::DEFAULT
-};
-
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "copies",
         description: "copies of production's directories start as a test ensemble, with new ids",
-        script: |trial| start_copies(trial, [4, 5, 6]),
+        script: |trial| start_copies(trial, &[4, 5, 6]),
         ..COPIES
     },
     Scenario {
         name: "copies-same-ids",
         description: "the same with three of five servers, which keep their ids",
-        script: |trial| start_copies(trial, [1, 2, 3]),
+        script: |trial| start_copies(trial, &[1, 2, 3]),
         servers: 5,
+        ..COPIES
+    },
+    Scenario {
+        name: "copies-volume",
+        description: "the same with volume snapshots of three servers",
+        script: start_volume_clones,
+        ..COPIES
+    },
+    Scenario {
+        name: "copy-standalone",
+        description: "a copy of one directory starts as a standalone server",
+        script: |trial| start_copies(trial, &[1]),
+        ..COPIES
+    },
+    Scenario {
+        name: "duplicate",
+        description: "a copy of a follower starts on another host, with production's own list",
+        script: duplicate,
         ..COPIES
     },
     Scenario {
@@ -99,45 +102,33 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "a directory moves to a new disk while another server is down",
         script: |trial| {
             write_nodes(trial)?;
-            ALL.iter()
-                .try_for_each(|id| trial.cluster.member_mut(*id).stop())?;
+            stop(trial, ALL)?;
             replace_by_copy(&data_dir(trial, 1))?;
-            restart_and_check(trial, &[1, 2])
-        },
-        ..OPEN
-    },
-    Scenario {
-        name: "live-backups",
-        description: "all servers are restored from files that were copied between writes",
-        script: live_backups,
-        ..OPEN
-    },
-    Scenario {
-        name: "first-start",
-        description: "a new ensemble starts with two of its three servers",
-        script: |trial| {
-            wipe_all(trial)?;
             start(trial, &[1, 2])?;
-            await_service(trial, &[1, 2]);
-            Ok(())
+            recover_if_waiting(trial, &[1, 2])?;
+            check_nodes(trial, &[1, 2])
         },
-        ..OPEN
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "flipped-bits",
+        description: "each server has a flipped bit, in a different record",
+        script: flipped_bits,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "cron",
+        description: "after four restarts, a cron job keeps only three logs and snapshots",
+        script: cron,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "cron-standalone",
+        description: "the same with a standalone server",
+        script: cron,
+        ..Scenario::STANDALONE
     },
 ];
-
-fn data_dir(trial: &Trial, id: u8) -> PathBuf {
-    trial.cluster.member(id).data_dir().to_owned()
-}
-
-/// Copies a file or a directory, without the zeros that logs have in advance.
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    output_of(
-        Command::new("cp")
-            .args(["-aT", "--sparse=always"])
-            .args([from, to]),
-    )
-    .map(drop)
-}
 
 fn replace_by_copy(dir: &Path) -> Result<()> {
     let old = dir.with_extension("old");
@@ -145,88 +136,44 @@ fn replace_by_copy(dir: &Path) -> Result<()> {
     copy(&old, dir)
 }
 
-fn create_nodes(trial: &Trial, server: u8, prefix: &str) -> Result<()> {
-    let create = |number| wire::create(&format!("/{prefix}{number:03}"), b"", 0);
-    let mut session = trial.session(server)?;
-    let codes = pipeline(
-        &mut session,
-        op::CREATE,
-        &Vec::from_iter((0..NODES).map(create)),
-    )?;
-    ensure!(codes.iter().all(|it| *it == 0), "a create has failed");
-    session.close()
-}
-
-fn count_nodes(trial: &Trial, server: u8, prefix: &str) -> Result<usize> {
-    let names = trial.session(server)?.synced(|it| it.children("/"))?;
-    Ok(names.iter().filter(|name| name.starts_with(prefix)).count())
-}
-
-fn write_nodes(trial: &Trial) -> Result<()> {
-    create_nodes(trial, 1, PREFIX)?;
-    pause(SETTLING_TIME);
-    Ok(())
-}
-
-fn write_and_kill(trial: &mut Trial) -> Result<()> {
+/// Starts copies of the first servers with these ids.
+fn start_copies(trial: &mut Trial, ids: &[u8]) -> Result<()> {
     write_nodes(trial)?;
-    kill_all(trial)
-}
-
-/// Freezes the servers first, so that the last ones begin no election.
-fn kill_all(trial: &mut Trial) -> Result<()> {
-    ALL.iter()
-        .try_for_each(|id| trial.cluster.member(*id).freeze())?;
-    trial.cluster.servers.kill_all()
-}
-
-fn wipe_all(trial: &mut Trial) -> Result<()> {
-    trial.cluster.servers.kill_all()?;
-    ALL.iter()
-        .try_for_each(|id| trial.cluster.member(*id).wipe())
-}
-
-/// Waits until the servers listen or exit, so that a JVM's slow start doesn't look like a refusal.
-fn start(trial: &mut Trial, ids: &[u8]) -> Result<()> {
-    ids.iter().try_for_each(|id| trial.cluster.start(*id))?;
-    ids.iter().try_for_each(|id| {
-        let member = trial.cluster.member_mut(*id);
-        let is_up = || Ok(member.check().is_err() || TcpStream::connect(member.address()).is_ok());
-        wait_until("the server listens or exits", is_up)
-    })
-}
-
-/// Returns the leader, or records that there is none.
-fn await_service(trial: &mut Trial, ids: &[u8]) -> Option<u8> {
-    let leader = trial.cluster.leader_within(ids, ELECTION_TIMEOUT);
-    trial.outcome.is_unavailable = leader.is_none();
-    leader
-}
-
-fn check_nodes(trial: &mut Trial, ids: &[u8]) -> Result<()> {
-    if let Some(leader) = await_service(trial, ids) {
-        trial.outcome.lost_writes = NODES - count_nodes(trial, leader, PREFIX)?;
+    for source in ALL {
+        copy(
+            &data_dir(trial, *source),
+            &data_dir(trial, trial.scenario.servers + source),
+        )?;
     }
-    Ok(())
+    start_test_ensemble(trial, ids)
 }
 
-fn restart_and_check(trial: &mut Trial, ids: &[u8]) -> Result<()> {
-    start(trial, ids)?;
-    check_nodes(trial, ids)
+/// The clones must have the original inodes, so it's production that continues on copies.
+fn start_volume_clones(trial: &mut Trial) -> Result<()> {
+    write_and_kill(trial)?;
+    for id in ALL {
+        let (original, clone) = (
+            data_dir(trial, *id),
+            data_dir(trial, trial.scenario.servers + id),
+        );
+        fs::remove_dir_all(&clone)?;
+        fs::rename(&original, &clone)?;
+        copy(&clone, &original)?;
+    }
+    trial.cluster.start_all()?;
+    start_test_ensemble(trial, ALL)
 }
 
-/// Starts copies of the first three servers with these ids. Their zoo.cfg only names each other.
-fn start_copies(trial: &mut Trial, ids: [u8; 3]) -> Result<()> {
-    write_nodes(trial)?;
+/// Starts spare servers with these ids. Their zoo.cfg only names each other.
+fn start_test_ensemble(trial: &mut Trial, ids: &[u8]) -> Result<()> {
     let production = trial.cluster.ids();
-    let hosts = [1, 2, 3].map(|number| trial.scenario.servers + number);
-    let line = |(host, id): (&u8, u8)| {
+    let hosts = Vec::from_iter((trial.scenario.servers + 1..).take(ids.len()));
+    let line = |(host, id): (&u8, &u8)| {
         let line = trial.cluster.member(*host).line(Role::Participant);
         line.replace(&format!("server.{host}="), &format!("server.{id}="))
     };
     let list = Vec::from_iter(hosts.iter().zip(ids).map(line));
-    for ((host, id), source) in hosts.into_iter().zip(ids).zip(1..=3) {
-        copy(&data_dir(trial, source), &data_dir(trial, host))?;
+    for (&host, id) in hosts.iter().zip(ids) {
         fs::write(data_dir(trial, host).join("myid"), id.to_string())?;
         let member = trial.cluster.member_mut(host);
         member.list.clone_from(&list);
@@ -238,16 +185,18 @@ fn start_copies(trial: &mut Trial, ids: [u8; 3]) -> Result<()> {
     start(trial, &hosts)?;
     trial.cluster.leader_within(&hosts, ELECTION_TIMEOUT);
     match hosts
-        .into_iter()
+        .iter()
+        .copied()
         .find(|host| trial.cluster.member(*host).mode().is_some())
     {
         Some(host) => {
             create_nodes(trial, host, "test-")?;
             let count = count_nodes(trial, host, PREFIX)?;
             trial.note(format!("the copies serve {count} of {NODES} nodes"));
+            trial.require(count == NODES, "the copies lack nodes");
             pause(SETTLING_TIME);
         }
-        None => trial.note("the copies don't serve"),
+        None => trial.require(false, "the copies don't serve"),
     }
     hosts
         .iter()
@@ -265,6 +214,34 @@ fn start_copies(trial: &mut Trial, ids: [u8; 3]) -> Result<()> {
     check_nodes(trial, &production)
 }
 
+fn duplicate(trial: &mut Trial) -> Result<()> {
+    write_nodes(trial)?;
+    let leader = trial.cluster.await_leader()?;
+    copy(
+        &data_dir(trial, trial.cluster.others(leader)[1]),
+        &data_dir(trial, SPARE),
+    )?;
+    // Otherwise, it would fail to listen on the original's address.
+    trial
+        .cluster
+        .member(SPARE)
+        .configure(&["quorumListenOnAllIPs=true"])?;
+    trial.begin()?;
+    start(trial, &[SPARE])?;
+    let serves = serves_within(trial, SPARE, REFUSAL_TIME);
+    trial.require(!serves, "the copy serves clients");
+    if trial.is_ours() {
+        let says_why = trial
+            .cluster
+            .member(SPARE)
+            .output()
+            .contains("refuses this server");
+        trial.require(says_why, "the copy doesn't say why it's refused");
+    }
+    trial.cluster.member_mut(SPARE).kill()?;
+    check_nodes(trial, ALL)
+}
+
 fn lost_logs(trial: &mut Trial) -> Result<()> {
     write_and_kill(trial)?;
     for id in [1, 2] {
@@ -277,40 +254,8 @@ fn lost_logs(trial: &mut Trial) -> Result<()> {
         Damage::Cut(used_length(&fs::read(log)?) - 10).apply(log)?;
     }
     start(trial, &[3, 2, 1])?;
-    if trial.is_ours() {
-        follow_advice(trial)?;
-    }
+    recover_if_waiting(trial, ALL)?;
     check_nodes(trial, ALL)
-}
-
-/// Runs `roo recover` wherever `roo status` suggests it, until there is a leader.
-fn follow_advice(trial: &mut Trial) -> Result<()> {
-    for _ in ALL {
-        if trial
-            .cluster
-            .leader_within(ALL, Duration::from_secs(6))
-            .is_some()
-        {
-            break;
-        }
-        let (_, status) = trial.status(ALL, &[])?;
-        if let Some(id) = advised_server(&status) {
-            let mut recover = Command::new(roo_binary());
-            recover
-                .arg("recover")
-                .arg(trial.cluster.member(id).config_file());
-            recover.arg("--accept-data-loss");
-            output_of(&mut trial.cluster.network.command_on(id, &recover))?;
-            trial.note(format!("`roo recover` on server {id}"));
-        }
-    }
-    Ok(())
-}
-
-fn advised_server(status: &str) -> Option<u8> {
-    let (_, advice) = status.split_once("roo recover")?;
-    let (_, server) = advice.split_once("on server ")?;
-    server.get(..1)?.parse().ok()
 }
 
 /// The two histories can't be merged, so a write only counts as lost if no file has it any more.
@@ -327,30 +272,17 @@ fn empty_majority(trial: &mut Trial) -> Result<()> {
     }
     // After a purge, nothing shows where the new history began.
     for id in [1, 2] {
-        for (kind, kept) in [("log", 4), ("snapshot", 3)] {
-            let files = files_by_zxid(&data_dir(trial, id), kind)?;
-            files
-                .iter()
-                .rev()
-                .skip(kept)
-                .try_for_each(fs::remove_file)?;
-        }
+        purge(trial, id, 4)?;
     }
     start(trial, &[3])?;
-    let intact = trial.cluster.member_mut(3);
-    let has_reacted = || Ok(intact.check().is_err() || intact.mode().is_some());
     // It may also stay out of the ensemble.
-    let _ = Wait::at_most(ELECTION_TIMEOUT).until("the server joins or exits", has_reacted);
+    serves_within(trial, 3, ELECTION_TIMEOUT);
     pause(SETTLING_TIME);
     if trial.is_ours() {
         let (is_healthy, _) = trial.status(ALL, &[])?;
         trial.require(!is_healthy, "`roo status` raises no alert");
     }
-    let mut grep = Command::new("grep");
-    grep.args(["-rahoE", &format!("{PREFIX}[0-9]{{3}}")])
-        .env("LC_ALL", "C");
-    let found = String::from_utf8(grep.arg(data_dir(trial, 3)).output()?.stdout)?;
-    let kept = BTreeSet::from_iter(found.lines()).len();
+    let kept = count_in_files(trial, 3, PREFIX)?;
     trial.outcome.lost_writes = NODES.saturating_sub(kept);
     let served = count_nodes(trial, 1, PREFIX)?;
     trial.note(format!(
@@ -359,28 +291,50 @@ fn empty_majority(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// Copies the files in the order of their names, as rsync does, so the later ones are newer.
-fn live_backups(trial: &mut Trial) -> Result<()> {
-    write_nodes(trial)?;
-    let mut session = trial.session(1)?;
-    let dirs = [1, 2, 3].map(|id| data_dir(trial, id));
-    for dir in &dirs {
-        let backup = dir.with_extension("backup");
-        copy(dir, &backup)?;
-        let names = fs::read_dir(backup.join("version-2"))?.map(|entry| Ok(entry?.file_name()));
-        for name in names.collect::<Result<BTreeSet<_>>>()? {
-            let file = Path::new("version-2").join(name);
-            copy(&dir.join(&file), &backup.join(&file))?;
-            session.set("/", b"")?;
-            pause(Duration::from_millis(200));
-        }
+/// Each record is intact on two servers, but no server has all of them.
+fn flipped_bits(trial: &mut Trial) -> Result<()> {
+    write_and_kill(trial)?;
+    for (id, node) in [(1, 50), (2, 150), (3, 250)] {
+        let name = format!("{PREFIX}{node:03}");
+        let log = files_by_zxid(&data_dir(trial, id), "log")?
+            .pop()
+            .context("there is no log")?;
+        let offset = fs::read(&log)?
+            .windows(name.len())
+            .position(|it| it == name.as_bytes());
+        Damage::FlippedBit(offset.context("the log lacks the node")?).apply(&log)?;
     }
+    start(trial, ALL)?;
+    recover_if_waiting(trial, ALL)?;
+    check_nodes(trial, ALL)
+}
+
+/// Each restart begins a log, but there are too few writes for a regular snapshot.
+fn cron(trial: &mut Trial) -> Result<()> {
+    let ids = trial.cluster.ids();
+    create_nodes(trial, 1, PREFIX)?;
+    for _ in 0..4 {
+        stop(trial, &ids)?;
+        let leader = trial.cluster.start_all()?;
+        trial.session(leader)?.close()?;
+    }
+    pause(SETTLING_TIME);
+    ids.iter().try_for_each(|id| purge(trial, *id, 3))?;
     kill_all(trial)?;
-    for dir in &dirs {
-        fs::remove_dir_all(dir)?;
-        fs::rename(dir.with_extension("backup"), dir)?;
+    restart_and_check(trial, &ids)
+}
+
+/// Keeps the newest three snapshots, and this many logs.
+fn purge(trial: &Trial, id: u8, logs: usize) -> Result<()> {
+    for (kind, kept) in [("log", logs), ("snapshot", 3)] {
+        let files = files_by_zxid(&data_dir(trial, id), kind)?;
+        files
+            .iter()
+            .rev()
+            .skip(kept)
+            .try_for_each(fs::remove_file)?;
     }
-    restart_and_check(trial, ALL)
+    Ok(())
 }
 
 /// The disks have less room than RooKeeper likes to keep free, but plenty for the data.

@@ -12,10 +12,12 @@ use roo_testkit::servers::{output_of, pause};
 use super::Goal::{Elections, NoErrors, NoExpiry, PauseMs, SurvivorsUnaffected};
 use super::Scenario;
 use super::clients::write_megabytes;
+use super::operator::{ALL, wipe_all};
 use crate::leader_changes::transfer_command;
 use crate::outages::load::SHORTEST_TIMEOUT_MS;
 use crate::outages::network::CLIENTS;
 use crate::outages::trial::{MAX_PAUSE, Trial};
+use crate::outages::verdict::Impact;
 
 /// A failure that must be over within a second. It lasts for longer than `syncLimit`.
 const FAILOVER: Scenario = Scenario {
@@ -208,6 +210,21 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..Scenario::DEFAULT
     },
     Scenario {
+        name: "snapshot-sync-1s",
+        description: "the same, and that server needs a snapshot",
+        script: catch_up_with_slow_syncs,
+        settings: &["snapshotSizeFactor=-1"],
+        goals: &[NoExpiry],
+        session_ms: 30_000,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "first-start-sync-1s",
+        description: "all servers start on empty directories, and syncs take 1 s",
+        script: first_start_with_slow_syncs,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
         name: "clean-stops",
         description: "15 times, the leader stops cleanly and starts again",
         script: clean_stops,
@@ -332,6 +349,24 @@ fn catch_up_with_slow_syncs(trial: &mut Trial) -> Result<()> {
     trial.cluster.slow_syncs(&survivors, 1000..=1000)?;
     trial.cluster.member_mut(leader).kill()?;
     trial.cluster.start(LAST)
+}
+
+/// The pause is the time from the start to the first write, which opens a session.
+fn first_start_with_slow_syncs(trial: &mut Trial) -> Result<()> {
+    wipe_all(trial)?;
+    trial.cluster.slow_syncs(ALL, 1000..=1000)?;
+    let began = Instant::now();
+    ALL.iter().try_for_each(|id| trial.cluster.start(*id))?;
+    let mut seen = Impact::default();
+    let leader = trial.cluster.leader_within(ALL, MAX_PAUSE);
+    let session = leader.map(|id| trial.session(id)).transpose()?;
+    seen.pause_ms = began.elapsed().as_millis().try_into()?;
+    match session {
+        Some(mut session) => seen.elections = session.set("/", b"")? >> 32,
+        None => trial.outcome.is_unavailable = true,
+    }
+    trial.outcome.clients = Some(seen);
+    Ok(())
 }
 
 fn slow_snapshot(trial: &mut Trial) -> Result<()> {

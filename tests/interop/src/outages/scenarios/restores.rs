@@ -1,0 +1,316 @@
+//! An operator puts back older data, on one server or on all.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+use roo_testkit::process::Process;
+use roo_testkit::servers::{hosts, output_of, pause, roo_binary};
+use roo_testkit::wait::{Wait, wait_until};
+
+use self::Backup::{Bare, BareInPlace, Files, Live, Volume};
+use super::Scenario;
+use super::operator::{
+    ELECTION_TIMEOUT, NODES, ONE_VOTER, PREFIX, REFUSAL_TIME, SETTLING_TIME, await_service,
+    check_alert, check_catches_up, check_nodes, copy, count_in_files, count_nodes, create_nodes,
+    data_dir, kill_all, list_all, recover_if_waiting, restart_and_check, run_roo, serves_within,
+    start, stop, write_and_kill, write_nodes,
+};
+use crate::outages::trial::{MAX_PAUSE, Trial};
+
+const MIRROR: Scenario = Scenario {
+    is_in_apache: false,
+    ..Scenario::DEFAULT
+};
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "live-backups",
+        description: "all servers are restored from files that were copied between writes",
+        script: |trial| restore_all(trial, Live),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "live-backup-standalone",
+        description: "the same with a standalone server",
+        script: |trial| restore_all(trial, Live),
+        ..Scenario::STANDALONE
+    },
+    Scenario {
+        name: "bare-backups",
+        description: "all servers are restored from `log.*` and `snapshot.*` alone",
+        script: |trial| restore_all(trial, Bare),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "bare-in-place",
+        description: "the same, but the files beside `version-2` stay",
+        script: |trial| restore_all(trial, BareInPlace),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "bare-standalone",
+        description: "the same with a standalone server",
+        script: |trial| restore_all(trial, BareInPlace),
+        ..Scenario::STANDALONE
+    },
+    Scenario {
+        name: "volumes",
+        description: "all servers are restored from volume snapshots, of which one is older",
+        script: |trial| restore_all(trial, Volume),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "volume-standalone",
+        description: "the same with a standalone server",
+        script: |trial| restore_all(trial, Volume),
+        ..Scenario::STANDALONE
+    },
+    Scenario {
+        name: "restore-one",
+        description: "one server is restored from an old copy, and is cut off at first",
+        script: |trial| restore_one(trial, Files),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "restore-one-volume",
+        description: "the same with a volume snapshot",
+        script: |trial| restore_one(trial, Volume),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "before-growth",
+        description: "the same with a copy from the time when it was the only voter",
+        script: |trial| restore_one(trial, Files),
+        ..ONE_VOTER
+    },
+    Scenario {
+        name: "before-growth-volume",
+        description: "the same with a volume snapshot from that time",
+        script: |trial| restore_one(trial, Volume),
+        ..ONE_VOTER
+    },
+    Scenario {
+        name: "late-return",
+        description: "two servers go on from old copies, then the third returns with later writes",
+        script: |trial| late_return(trial, Files),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "late-return-volume",
+        description: "the same with volume snapshots",
+        script: |trial| late_return(trial, Volume),
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "mirror",
+        description: "all servers are restored to undo a change that `roo mirror` has copied",
+        script: |trial| undo_under_mirror(trial, Files),
+        ..MIRROR
+    },
+    Scenario {
+        name: "mirror-volume",
+        description: "the same with volume snapshots",
+        script: |trial| undo_under_mirror(trial, Volume),
+        ..MIRROR
+    },
+    Scenario {
+        name: "mirror-standalone",
+        description: "the same with a volume snapshot of a standalone server",
+        script: |trial| undo_under_mirror(trial, Volume),
+        servers: 1,
+        ..MIRROR
+    },
+];
+
+/// How the directory of a running server is saved.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Backup {
+    /// A copy of all files at one moment.
+    Files,
+    /// A copy in the order of the names, as rsync makes it, so the later files are newer.
+    Live,
+    /// Only the logs and snapshots, which are restored to a new data directory.
+    Bare,
+    /// Only the logs and snapshots, which replace `version-2` in the old data directory.
+    BareInPlace,
+    /// A snapshot at block level: the files come back with their inodes and birth times.
+    Volume,
+}
+
+impl Backup {
+    fn take(self, trial: &Trial, ids: &[u8]) -> Result<()> {
+        for id in ids {
+            let member = trial.cluster.member(*id);
+            let dir = member.data_dir();
+            member.freeze()?;
+            copy(dir, &dir.with_extension("backup"))?;
+            if self == Volume {
+                link(dir, &dir.with_extension("inodes"))?;
+            }
+            member.thaw()?;
+            if self == Live {
+                copy_between_writes(trial, dir)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore(self, trial: &Trial, ids: &[u8]) -> Result<()> {
+        for mut dir in ids.iter().map(|id| data_dir(trial, *id)) {
+            let mut backup = dir.with_extension("backup");
+            if self == BareInPlace {
+                dir.push("version-2");
+                backup.push("version-2");
+            }
+            if self == Volume {
+                let inodes = dir.with_extension("inodes");
+                delete_files_except(&dir, &[])?;
+                link(&inodes, &dir)?;
+                // `cp` only overwrites a file in place if it has no other links.
+                fs::remove_dir_all(inodes)?;
+            } else {
+                fs::remove_dir_all(&dir)?;
+            }
+            copy(&backup, &dir)?;
+            if matches!(self, Bare | BareInPlace) {
+                delete_files_except(&dir, &["myid", "log.*", "snapshot.*"])?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Copies the files in `version-2` to the backup again, with a write after each.
+fn copy_between_writes(trial: &Trial, dir: &Path) -> Result<()> {
+    let (from, to) = (
+        dir.join("version-2"),
+        dir.with_extension("backup").join("version-2"),
+    );
+    let mut session = trial.session(1)?;
+    let names = fs::read_dir(&from)?.map(|entry| Ok(entry?.file_name()));
+    for name in names.collect::<Result<BTreeSet<_>>>()? {
+        let file = from.join(&name);
+        // A temporary file may be gone by now.
+        copy(&file, &to.join(name))
+            .or_else(|error| if file.exists() { Err(error) } else { Ok(()) })?;
+        session.set("/", b"")?;
+        pause(Duration::from_millis(200));
+    }
+    session.close()
+}
+
+/// Creates hard links to all files in a directory.
+fn link(from: &Path, to: &Path) -> Result<()> {
+    output_of(Command::new("cp").arg("-alT").args([from, to])).map(drop)
+}
+
+fn delete_files_except(dir: &Path, patterns: &[&str]) -> Result<()> {
+    let mut find = Command::new("find");
+    find.arg(dir)
+        .args(patterns.iter().flat_map(|it| ["!", "-name", it]));
+    output_of(find.args(["!", "-type", "d", "-delete"])).map(drop)
+}
+
+fn restore_all(trial: &mut Trial, backup: Backup) -> Result<()> {
+    let ids = trial.cluster.ids();
+    // The last server, which would win a tie, has a backup without the nodes.
+    let (majority, last) = ids.split_at(ids.len() / 2 + 1);
+    backup.take(trial, last)?;
+    write_nodes(trial)?;
+    backup.take(trial, majority)?;
+    kill_all(trial)?;
+    backup.restore(trial, &ids)?;
+    restart_and_check(trial, &ids)
+}
+
+fn restore_one(trial: &mut Trial, backup: Backup) -> Result<()> {
+    create_nodes(trial, 1, "old-")?;
+    backup.take(trial, &[1])?;
+    if trial.scenario.servers == 1 {
+        stop(trial, &[1])?;
+        list_all(trial)?;
+        for ids in [&[1, 2][..], &[3]] {
+            start(trial, ids)?;
+            trial.cluster.await_leader()?;
+        }
+    }
+    write_nodes(trial)?;
+    stop(trial, &[1])?;
+    trial.cluster.await_leader()?;
+    backup.restore(trial, &[1])?;
+    trial.cluster.network.drop_between(&[1], &[2, 3])?;
+    start(trial, &[1])?;
+    let leads = serves_within(trial, 1, REFUSAL_TIME);
+    trial.require(!leads, "there are two leaders");
+    trial.cluster.network.heal()?;
+    check_catches_up(trial, 1)?;
+    check_nodes(trial, &[2, 3])
+}
+
+/// Both sides write in the second epoch unless it's skipped, so that their zxids are the same. A
+/// write only counts as lost if no file has it any more.
+fn late_return(trial: &mut Trial, backup: Backup) -> Result<()> {
+    create_nodes(trial, 1, "old-")?;
+    pause(SETTLING_TIME);
+    backup.take(trial, &[1, 2])?;
+    kill_all(trial)?;
+    trial.cluster.start_all()?;
+    write_and_kill(trial)?;
+    backup.restore(trial, &[1, 2])?;
+    start(trial, &[1, 2])?;
+    recover_if_waiting(trial, &[1, 2])?;
+    let Some(leader) = await_service(trial, &[1, 2]) else {
+        return Ok(());
+    };
+    create_nodes(trial, leader, "new-")?;
+    create_nodes(trial, leader, "newer-")?;
+    start(trial, &[3])?;
+    check_alert(trial, 3);
+    let agrees =
+        serves_within(trial, 3, ELECTION_TIMEOUT) && count_nodes(trial, 3, "new-")? == NODES;
+    trial.require(agrees, "server 3 doesn't serve the others' data");
+    trial.outcome.lost_writes = NODES.saturating_sub(count_in_files(trial, 3, PREFIX)?);
+    if trial.is_ours() {
+        let dir = data_dir(trial, 3);
+        let printed = run_roo(
+            trial,
+            3,
+            "log lost",
+            &["--data-dir", &dir.to_string_lossy()],
+        )?;
+        let has_all = (0..NODES).all(|node| printed.contains(&format!("{PREFIX}{node:03}")));
+        trial.require(has_all, "the lost writes aren't printed");
+    }
+    Ok(())
+}
+
+fn undo_under_mirror(trial: &mut Trial, backup: Backup) -> Result<()> {
+    let ids = trial.cluster.ids();
+    let dir = data_dir(trial, 1).with_file_name("mirror");
+    let has = |value: &str| Ok(fs::read_to_string(dir.join("mode")).is_ok_and(|it| it == value));
+    let mut session = trial.session(1)?;
+    session.ensure_node("/app")?;
+    session.create("/app/mode", b"good")?;
+    let mut pull = Command::new(roo_binary());
+    pull.env("ROO_SERVERS", hosts(&trial.cluster.servers.addresses()));
+    pull.args(["mirror", "pull", "--follow", "/app"]).arg(&dir);
+    let _mirror = Process::spawn_logged(&mut pull, &dir.with_extension("log"))?;
+    wait_until("the mirror has the first value", || has("good"))?;
+    backup.take(trial, &ids)?;
+    trial.session(1)?.set("/app/mode", b"bad")?;
+    wait_until("the mirror has the change", || has("bad"))?;
+    kill_all(trial)?;
+    backup.restore(trial, &ids)?;
+    start(trial, &ids)?;
+    if let Some(leader) = await_service(trial, &ids) {
+        // The zxids pass the mirror's position again.
+        create_nodes(trial, leader, PREFIX)?;
+        let undone = Wait::at_most(MAX_PAUSE).until("the change is undone", || has("good"));
+        trial.require(undone.is_ok(), "the mirror keeps the undone change");
+    }
+    Ok(())
+}
