@@ -511,7 +511,7 @@ proptest! {
         version: i64,
         grouped: bool,
     ) {
-        let mut ensemble = Ensemble { version, members, voting: Voting::Majority };
+        let mut ensemble = Ensemble { version, members, voting: Voting::Majority, ..Ensemble::default() };
         prop_assume!(ensemble.voters().count() > 0);
         if grouped {
             let voters: BTreeSet<ServerId> = ensemble.voters().collect();

@@ -267,8 +267,13 @@ fn a_learner_reconnects_if_its_snapshot_could_hide_a_new_ensemble() {
     ] {
         zab.handle(zab.server.now, event, &mut effects);
     }
-    let why = CloseReason::Reconfigured;
-    assert!(effects.contains(&Effect::Link(LinkEffect::Close { link, why })));
+    assert!(effects.iter().any(|effect| matches!(
+        effect,
+        Effect::Link(LinkEffect::Close {
+            link: LinkId(999),
+            why: CloseReason::Reconfigured
+        })
+    )));
 }
 
 #[test]
