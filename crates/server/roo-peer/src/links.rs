@@ -189,6 +189,12 @@ impl PeerLinks {
         self.shared.elections.notify(to, notification);
     }
 
+    /// Stops repeating votes that were cast in an ensemble older than `version`. A peer that is
+    /// restored from that time would conclude that the ensemble hasn't changed, and could lead alone.
+    pub fn forget_votes_before(&self, version: i64) {
+        self.shared.elections.forget_votes_before(version);
+    }
+
     /// Checks that a peer can still be reached: [`crate::PeerEvent::Reachable`] follows as soon as
     /// a new stream for notifications is open.
     pub fn redial(&self, peer: ServerId) {

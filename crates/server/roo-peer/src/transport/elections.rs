@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
 use roo_zab::Notification;
+use roo_zab::message::PeerState;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
@@ -66,6 +67,18 @@ impl Elections {
         }
         if let Some(caller) = self.callers.lock().get(&to) {
             caller.newest.send_replace(Some(notification));
+        }
+    }
+
+    pub(crate) fn forget_votes_before(&self, version: i64) {
+        let is_outdated =
+            |it: &mut Notification| it.state == PeerState::Looking && it.ensemble.version < version;
+        for member in self.members.lock().values() {
+            member.newest.send_if_modified(|newest| {
+                newest.take_if(is_outdated);
+                // The open streams have nothing new to send.
+                false
+            });
         }
     }
 
@@ -181,5 +194,29 @@ impl ReceiveBudget {
                 permit: Permit::new(permit),
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::looking;
+
+    #[test]
+    fn a_new_stream_gets_no_vote_from_an_earlier_ensemble() {
+        let (elections, peer) = (Elections::default(), ServerId(1));
+        let member = Arc::new(MemberDialler {
+            newest: watch::Sender::default(),
+            dial_now: Notify::new(),
+            redial: Notify::new(),
+            is_open: AtomicBool::new(false),
+            removed: CancellationToken::new(),
+        });
+        elections.members.lock().insert(peer, Arc::clone(&member));
+        elections.notify(peer, looking(1));
+        elections.forget_votes_before(0);
+        assert!(member.newest.borrow().is_some());
+        elections.forget_votes_before(1);
+        assert!(member.newest.borrow().is_none());
     }
 }

@@ -437,6 +437,7 @@ impl ReplicaLoop {
         }
         if let FileEffect::Activate { ensemble } = effect {
             if let Some(peers) = &self.peers {
+                peers.links.forget_votes_before(ensemble.version);
                 peers.connect(ensemble);
             }
             let me = self.shared.config.lock().ensemble.as_ref().map(|it| it.me);
