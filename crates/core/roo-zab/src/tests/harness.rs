@@ -147,6 +147,16 @@ enum Op {
     Failed(LinkId),
 }
 
+impl Op {
+    /// Whether it writes nothing by itself, and so takes no time.
+    const fn is_instant(&self) -> bool {
+        matches!(
+            self,
+            Self::File(FileEffect::StageLineage(_) | FileEffect::ExpectSnapshot { .. })
+        )
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Packet {
     Message(Message),
@@ -675,6 +685,9 @@ impl World {
         match choice {
             Choice::Storage(id) => {
                 let node = self.nodes.get_mut(&id).unwrap();
+                while let Some((_, op)) = node.ops.pop_front_if(|(_, op)| op.is_instant()) {
+                    node.disk.execute(op);
+                }
                 if let Some((_, op)) = node.ops.pop_front() {
                     let event = node.disk.execute(op);
                     if matches!(event, Some(Event::SnapshotInstalled { .. })) {

@@ -93,7 +93,8 @@ fn await_loss(cluster: &Cluster) {
             |it| it.code == Some(6) && it.out.contains("keeps them in version-2.lost-"),
         );
     }
-    let lost = roo(&cluster[0], &["log", "lost", "--data-dir", "."]).out;
+    let dir = cluster[0].data_dir().to_str().unwrap();
+    let lost = roo(&cluster[0], &["log", "lost", "--data-dir", dir]).out;
     assert_eq!(lost.matches("/old").count(), 10, "{lost}");
     assert!(
         !lost.contains("/shared") && !lost.contains("/new"),
