@@ -54,7 +54,7 @@ fn command(member: &Member, words: &str) -> Command {
     command.env("ROO_AUTH", "digest:super:test");
     command
         .args(args(words))
-        .args(["-s", &member.address().to_string()]);
+        .args(["--server", &member.address().to_string()]);
     command
 }
 

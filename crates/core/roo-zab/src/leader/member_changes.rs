@@ -11,10 +11,9 @@ use alloc::string::String;
 
 use roo_proto::ensemble::reconfig::check_address_conflicts;
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, Voting};
-use roo_proto::ids::ServerId;
+use roo_proto::ids::{ServerId, Zxid};
 
 use super::{Leader, LeaderStage, LearnerLink};
-use crate::message::RecoveryStatus;
 use crate::quorum::is_quorum;
 use crate::server::Server;
 
@@ -173,16 +172,13 @@ impl Leader {
 }
 
 impl LearnerLink {
-    /// Whether this learner has connected without data and follows without a vote. A non-member
+    /// Whether this learner has connected without data and follows without a vote. A learner
     /// that has seen a reconfiguration since may just have been removed.
     pub(super) fn is_joining(&self, active: &Ensemble) -> bool {
-        self.recovery_status != RecoveryStatus::Intact
+        self.history.last == Zxid::ZERO
+            && self.announced_version == Some(active.version)
             && !active.is_voter(self.peer)
-            && if active.members.contains_key(&self.peer) {
-                !self.observer || !self.is_synced()
-            } else {
-                !self.observer && self.announced_version == Some(active.version)
-            }
+            && (self.is_catching_up() || (self.receives_broadcasts() && !self.observer))
     }
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::Server;
 use crate::health::finding::{Finding, error, warning};
-use crate::health::{Details, ServerReport, View, is_member};
+use crate::health::{Details, ServerReport, View, is_joining, is_member};
 use crate::status::{Role, ServerStatus};
 
 /// Clocks that differ by more than this are reported.
@@ -163,6 +163,9 @@ pub(super) fn duplicate_id(server: &Server<'_>) -> Option<Finding> {
 }
 
 pub(super) fn configured_ensemble_differs(server: &Server<'_>) -> Option<Finding> {
+    if is_joining(server.view.leader, server.report) {
+        return None;
+    }
     let (name, list) = (
         server.name,
         server.status.ensemble.as_ref()?.configured.as_ref()?,
