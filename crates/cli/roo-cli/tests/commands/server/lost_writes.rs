@@ -7,7 +7,7 @@ use std::process::Command;
 use roo_store::disk::OsDisk;
 use roo_store::meta;
 use roo_testkit::cluster::{Cluster, Member};
-use roo_testkit::servers::{metric_of, output_of};
+use roo_testkit::servers::{metric_of, output_of, roo_binary};
 use roo_testkit::session::Session;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{Wait, await_true, await_value};
@@ -93,8 +93,10 @@ fn await_loss(cluster: &Cluster) {
             |it| it.code == Some(6) && it.out.contains("keeps them in version-2.lost-"),
         );
     }
-    let dir = cluster[0].data_dir().to_str().unwrap();
-    let lost = roo(&cluster[0], &["log", "lost", "--data-dir", dir]).out;
+    let mut list = Command::new(roo_binary());
+    list.args(["log", "lost", "--data-dir"])
+        .arg(cluster[0].data_dir());
+    let lost = Output::of(&mut list).out;
     assert_eq!(lost.matches("/old").count(), 10, "{lost}");
     assert!(
         !lost.contains("/shared") && !lost.contains("/new"),
