@@ -200,6 +200,11 @@ pub const BUGS: &[KnownBug] = &[
         place: BugLocation::Zab(Bug::ObeyedOutdatedLists),
     },
     KnownBug {
+        name: "forgotten best history",
+        what: "after `roo recover`, the others go on without the server with the best history if it restarts",
+        place: BugLocation::Zab(Bug::ForgottenBestHistory),
+    },
+    KnownBug {
         name: "refused snapshot",
         what: "a learner that can't truncate refuses an old snapshot, and asks again for ever",
         place: BugLocation::Zab(Bug::RefusedSnapshot),
@@ -299,6 +304,7 @@ fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
         BugLocation::Zab(Bug::IgnoredPendingList | Bug::ObeyedOutdatedLists) => members::run,
         BugLocation::Store(StoreBug::DiscardedFiles)
         | BugLocation::Zab(Bug::IgnoredLineage | Bug::RevivedTimeline) => lost_majority::run,
+        BugLocation::Zab(Bug::ForgottenBestHistory) => crate::forced_recovery::run,
         _ => run,
     };
     let mut broken = sound.clone();
@@ -337,6 +343,7 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
         BugLocation::Zab(Bug::IgnoredPendingList | Bug::ObeyedOutdatedLists) => {
             members::options(seed)
         }
+        BugLocation::Zab(Bug::ForgottenBestHistory) => crate::forced_recovery::options(seed),
         BugLocation::Publication => with_clients,
         BugLocation::Histories => Options {
             voters: 5,

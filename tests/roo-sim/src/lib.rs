@@ -9,6 +9,7 @@
 //! goes wrong; [`damage`], disks that lie;
 //! [`fact`], what the checkers see; [`invariants`], the checkers; [`run`], a seed from
 //! its options to its verdict; [`slow`], runs in which everything is slow and nothing is broken;
+//! [`forced_recovery`], runs in which an operator gives up servers and writes;
 //! [`lost_majority`], runs in which emptied servers begin a second history;
 //! [`members`], runs with `roo member` and with restores from before it;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
@@ -19,6 +20,7 @@ pub mod clients;
 pub mod damage;
 pub mod fact;
 pub mod faults;
+pub mod forced_recovery;
 pub mod full_server;
 pub mod injected_bugs;
 pub mod invariants;

@@ -1,4 +1,4 @@
-//! While one of three servers is down, an operator empties the other two and declares them new, or
+//! While one of three servers is down, an operator empties the other two and makes them serve, or
 //! reverts their disks. They begin a second history, with the same epochs and zxids. When the third
 //! returns, it has the only copy of the first one.
 //!
@@ -15,6 +15,7 @@ use roo_store::sim_disk::SimDisk;
 
 use crate::damage::DiskHealth;
 use crate::fact::Entry;
+use crate::forced_recovery::recover;
 use crate::invariants::fork;
 use crate::options::Options;
 use crate::process::Process;
@@ -78,7 +79,7 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
 
 /// Runs until a leader has committed some more writes, `is_done` holds, and the servers have recorded
 /// their commit marks. Returns that leader's history.
-fn write(world: &mut World, is_done: impl Fn(&World) -> bool) -> Vec<Entry> {
+pub(crate) fn write(world: &mut World, is_done: impl Fn(&World) -> bool) -> Vec<Entry> {
     let (count, deadline) = (1 + world.rng.index(30), world.now + 600_000_000);
     let mut before = None;
     while !world.has_ended() && world.now < deadline {
@@ -112,6 +113,7 @@ fn copy_disks(world: &mut World) -> Vec<SimDisk> {
 fn reset_all_but(world: &mut World, survivor: usize, copies: Option<&[SimDisk]>) {
     world.has_two_histories = true;
     world.servers[survivor].back_at = u64::MAX;
+    let is_forced = copies.is_none() && world.options.seed.is_multiple_of(3);
     let keeps_small_files = world.rng.chance(500);
     for server in 0..world.servers.len() {
         world.crash(server);
@@ -130,10 +132,15 @@ fn reset_all_but(world: &mut World, survivor: usize, copies: Option<&[SimDisk]>)
                 disk.replace(&path, None);
             }
         }
-        process.storage.mark_as_new();
-        process.health = DiskHealth::new(true);
+        if !is_forced {
+            process.storage.mark_as_new();
+        }
+        process.health = DiskHealth::new(!is_forced);
         (process.log, process.durable, process.promised) = (Vec::new(), Vec::new(), 0);
         world.start(server);
+    }
+    if is_forced {
+        recover(world, (survivor + 1) % 3);
     }
 }
 

@@ -13,7 +13,7 @@ use clap::Parser;
 use roo_sim::options::Options;
 use roo_sim::run::{Verdict, run};
 use roo_sim::world::Counts;
-use roo_sim::{lost_majority, members, recipes};
+use roo_sim::{forced_recovery, lost_majority, members, recipes};
 
 /// Runs seeds of the simulator
 #[derive(Parser)]
@@ -63,6 +63,9 @@ struct Arguments {
     /// Let two reset servers begin a second history, and check that the third keeps the first
     #[arg(long)]
     lost_majority: bool,
+    /// Lose servers and logs, and check that one `roo recover` keeps the best history
+    #[arg(long)]
+    forced_recovery: bool,
     /// Make each known mistake of users in turn, and report the first seed that reveals it
     #[arg(long)]
     naive: bool,
@@ -101,6 +104,7 @@ impl Arguments {
             (self.members, " --members"),
             (self.slow, " --slow"),
             (self.lost_majority, " --lost-majority"),
+            (self.forced_recovery, " --forced-recovery"),
             (self.standalone, " --standalone"),
         ];
         let selected = modes.into_iter().find(|(is_set, _)| *is_set);
@@ -230,6 +234,9 @@ fn run_seed(
     }
     if arguments.members {
         return members::run(members::options(seed), arguments.verbose);
+    }
+    if arguments.forced_recovery {
+        return forced_recovery::run(forced_recovery::options(seed), arguments.verbose);
     }
     if arguments.lost_majority {
         return lost_majority::run(lost_majority::options(seed), arguments.verbose);

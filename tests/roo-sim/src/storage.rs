@@ -237,8 +237,15 @@ impl Storage {
         };
         let config = self.config(me, options);
         let dir = open_dir(&config, &self.host.disk)?;
-        let startup = Startup::new(self.shared_disk(), &dir, config, environment, &|_| false)?;
-        let node = startup.load(&mut loaded, OnDamage::Recover)?;
+        let startup = Startup::new(
+            self.shared_disk(),
+            &dir,
+            config,
+            environment,
+            OnDamage::Recover,
+            &|_| false,
+        )?;
+        let node = startup.load(&mut loaded)?;
         let (node, worker) = node.finish(TreeSummary {
             nodes: loaded.entries.len(),
             is_untouched: loaded.entries.is_empty(),

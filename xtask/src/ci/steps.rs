@@ -259,6 +259,7 @@ fn simulation(size: Size) -> Result<()> {
     crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
     crate::sim(&["--slow", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--standalone", "--seed", "1", "--seeds", "100"])?;
+    crate::sim(&["--forced-recovery", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--lost-majority", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--members", "--seed", "1", "--seeds", "50"])?;
     crate::sim(&["--injected-bugs", "--check"])

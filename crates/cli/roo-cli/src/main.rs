@@ -6,7 +6,7 @@
 //! - `help`: the overviews of all commands
 //! - `server`: `roo server`, with its logging, signal handling and container support
 //! - `observe`: `roo observe`, an observer that isn't in the ensemble's configuration
-//! - `recover`: `roo recover`, for a server with damaged data
+//! - `recover`: `roo recover`, to continue without lost servers or files
 //! - `bench`: `roo bench`
 //! - `apache_scripts`: runs as `zkServer.sh` or `zkCli.sh`
 #![warn(clippy::print_stderr)]
@@ -78,7 +78,7 @@ enum Command {
   roo restore /backup /app --at '10m ago' --apply
   roo restore /backup --new-ensemble /restored --at '2026-12-23 14:05'")]
     Restore(Box<restore::RestoreArguments>),
-    /// Let a server with damaged data continue; this can lose writes.
+    /// Continue without lost servers or files; this can lose writes.
     Recover(recover::RecoverArguments),
     /// Manage the encryption of logs and snapshots.
     Encryption(encryption::EncryptionArguments),

@@ -1,144 +1,144 @@
-//! `roo recover`: reports what a server with damaged files has lost. With `--accept-data-loss`, it
-//! creates a marker file that makes the server continue with its remaining data.
+//! `roo recover`: says what would be lost if an ensemble or a server continued with the data that is
+//! left, asks, and makes it continue.
+//!
+//! [`ensemble`] handles a running server, and [`stopped`] one that refuses to start.
+
+mod ensemble;
+mod stopped;
+
+use std::io::{self, IsTerminal as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
 
 use clap::Args;
-use roo_config::ServerConfig;
-use roo_proto::ids::Zxid;
-use roo_server::server::StartError;
-use roo_server::server::recover::{DataLoss, examine};
+use roo_server::server::recover::is_running;
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
-use roo_store::data_dir::{FORCE_FILE, create_force_mark};
-use serde_json::json;
+use roo_shell::terminal;
+use roo_store::data_dir;
+use rustix::process::geteuid;
+use serde_json::{Value, json};
 
 use crate::server::{ConfigArguments, read_config, start_failure};
 
 /// Arguments of `roo recover`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A member of an ensemble repairs itself from the others. Use this command \
-only if `roo status` says that the ensemble waits for a server that won't come back, or if a \
-standalone server refuses its data and there is no backup.
+    after_help = "Use this command if an ensemble waits for servers or files that won't come back, \
+or if a server refuses to start on its data. It shows what is left, and asks before it gives \
+anything up.
 
-Run it on the server's machine, as the server's user or as root, with the same configuration as \
-`roo server`. The server may be running. To cancel --accept-data-loss before it takes effect, \
-delete the file roo.recover in the data directory.
+For an ensemble, start all servers that still exist, and run it once, on the machine of any of \
+them. Run it as the server's user or as root, with the same configuration as `roo server`.
 
 Examples:
-  roo recover zoo.cfg                      say what is wrong; change nothing
-  roo recover zoo.cfg --accept-data-loss   continue with the data that is left
+  roo recover zoo.cfg                      show what may be lost, and ask
+  roo recover zoo.cfg --accept-data-loss   continue without asking
+  roo recover zoo.cfg --rejoin             let this server copy the others' data
 
 Exit codes:
-  0   nothing is wrong, or the server will continue with the data that is left
-  1   failed
+  0   recovered, or there is nothing to recover
+  1   failed or refused
   2   invalid configuration
   3   the data directory cannot be used
-  6   data has been lost; nothing was changed without --accept-data-loss"
+  6   the loss wasn't accepted, so nothing was changed"
 )]
 pub(crate) struct RecoverArguments {
     #[command(flatten)]
     config: ConfigArguments,
-    /// Continue with the data that is left, although acknowledged writes may be lost.
+    /// Continue without asking, although acknowledged writes may be lost.
     #[arg(long)]
     accept_data_loss: bool,
-}
-
-/// What the command has found and done.
-struct Outcome {
-    text: String,
-    loss: Option<DataLoss>,
-    /// Whether the marker file exists now, created by this or an earlier `--accept-data-loss`.
-    is_accepted: bool,
+    /// Move the data of this stopped member aside, so that it copies everything from the others.
+    #[arg(long)]
+    rejoin: bool,
 }
 
 /// Runs the command.
 pub(crate) fn run(arguments: RecoverArguments, json: bool) -> Result<(), Failure> {
+    let is_config_named = arguments.config.is_named();
     let config = read_config(arguments.config);
     let config =
         config.map_err(|error| Failure::new(Exit::Code(error.exit_code), error.to_string()))?;
-    let outcome = recover(config, arguments.accept_data_loss).map_err(start_failure)?;
-    let loss = outcome.loss.as_ref().map(|loss| {
-        let left = loss.last_remaining_zxid.map(|zxid| zxid.to_string());
-        json!({ "problems": loss.problems, "zxid_left": left, "zxid_before": loss.highest_known_zxid.to_string() })
-    });
-    let object = json!({ "loss": loss, "accepted": outcome.is_accepted });
-    Output::new(json).result(outcome.text.trim_end(), &object)?;
-    exit_if_problems(loss.is_some() && !outcome.is_accepted)
-}
-
-fn recover(config: ServerConfig, accept_data_loss: bool) -> Result<Outcome, StartError> {
-    let dir = config.data_dir.clone();
-    let loss = examine(config)?;
-    let marker_file = dir.join(FORCE_FILE);
-    let cancel_hint = format!("To cancel that, delete {}.", marker_file.display());
-    let pending = marker_file.exists().then(|| {
-        format!(
-            "An earlier --accept-data-loss is pending: at its next start, the server continues \
-             with the remaining data. {cancel_hint}\n"
-        )
-    });
-    let will_accept = pending.is_some() || (accept_data_loss && loss.is_some());
-    let text = match &loss {
-        None => {
-            let (dir, pending) = (dir.display(), pending.unwrap_or_default());
-            format!("{dir}: there is nothing to recover; nothing was changed\n{pending}")
-        }
-        Some(loss) if !accept_data_loss => {
-            let next =
-                "Nothing was changed. To continue with the remaining data, add --accept-data-loss.";
-            describe(loss) + pending.as_deref().unwrap_or(next)
-        }
-        Some(loss) => {
-            create_force_mark(&dir)?;
-            describe(loss) + &next_step(loss, &cancel_hint)
-        }
+    let is_running = is_running(&config.data_dir).map_err(start_failure)?;
+    become_server_user(&config.data_dir)?;
+    let dialogue = Dialogue {
+        json,
+        is_accepted: arguments.accept_data_loss,
     };
-    Ok(Outcome {
-        text,
-        loss,
-        is_accepted: will_accept,
-    })
-}
-
-fn next_step(loss: &DataLoss, cancel_hint: &str) -> String {
-    if loss.is_running {
-        "The server restarts within seconds, and continues with the remaining data. If it finds \
-         a leader first, it repairs itself instead."
-            .to_owned()
-    } else {
-        format!(
-            "Start the server now: it continues with the remaining data, and keeps damaged files \
-             aside. {cancel_hint}"
-        )
+    match (is_running, arguments.rejoin) {
+        (true, true) => Err(Failure::failed(
+            "the server is running: stop it before --rejoin",
+        )),
+        (true, false) => ensemble::recover(&config.data_dir, dialogue),
+        (false, true) => stopped::rejoin(&config, dialogue),
+        (false, false) => stopped::recover(&config, is_config_named, dialogue),
     }
 }
 
-fn describe(loss: &DataLoss) -> String {
-    let problems = loss.problems.iter();
-    let problems: String = problems
-        .flat_map(|problem| ["Problem: ", problem, "\n"])
-        .collect();
-    let left = match loss.last_remaining_zxid {
-        Some(Zxid::ZERO) => "no data".to_owned(),
-        Some(left) => format!("the changes up to {left}"),
-        None => "unknown, because forceSync=no; the server's log has the last zxid".to_owned(),
+/// If root runs the command, starts it again as the server's user. The server couldn't use files
+/// that belong to root.
+fn become_server_user(dir: &Path) -> Result<(), Failure> {
+    let owner = data_dir::owner(dir).filter(|(user, _)| geteuid().is_root() && *user != 0);
+    let Some((user, group)) = owner else {
+        return Ok(());
     };
-    let missing = if loss.highest_known_zxid > loss.last_remaining_zxid.unwrap_or_default() {
-        format!(
-            "all later changes; this server had them at least up to {}",
-            loss.highest_known_zxid
-        )
-    } else {
-        "any later changes; it's unknown whether there were some".to_owned()
+    let mut arguments = std::env::args_os();
+    let error = match roo_os::process::own_program() {
+        Ok(program) => Command::new(program)
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .uid(user)
+            .gid(group)
+            .exec(),
+        Err(error) => error,
     };
-    let risk = if loss.is_member {
-        "acknowledged writes that no running server has are lost for good. Only continue if `roo \
-         status` names this server for `roo recover`. If the voters have changed since this data \
-         was written and the current ones still exist, don't continue: the former voters could \
-         elect a second leader"
-    } else {
-        "the missing changes are lost for good, although they were acknowledged. If you \
-         have a newer backup, restore it instead"
-    };
-    format!("{problems}Left:    {left}\nMissing: {missing}\nRisk:    {risk}\n")
+    Err(Failure::failed(format!(
+        "cannot switch to user {user}, who owns {}: {error}; run the command as that user",
+        dir.display()
+    )))
+}
+
+/// Talks to the operator. With `--json`, it prints only one object, at the end.
+#[derive(Clone, Copy, Debug)]
+struct Dialogue {
+    json: bool,
+    is_accepted: bool,
+}
+
+impl Dialogue {
+    fn show(self, text: &str) -> Result<(), Failure> {
+        if self.json {
+            return Ok(());
+        }
+        terminal::print_text(&format!("{text}\n"))
+    }
+
+    /// Shows what may be lost, as `text` or as `loss`. Ends the command unless the operator agrees.
+    fn confirm(self, text: &str, loss: &Value) -> Result<(), Failure> {
+        self.show(text)?;
+        if self.is_accepted {
+            return Ok(());
+        }
+        if !self.json && io::stdin().is_terminal() && io::stdout().is_terminal() {
+            self.show("Type yes to continue:")?;
+            let mut answer = String::new();
+            if io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes" {
+                return Ok(());
+            }
+        }
+        let text = "Nothing was changed. To continue, add --accept-data-loss.";
+        self.finish(text, &json!({ "loss": loss, "accepted": false }))?;
+        exit_if_problems(true)
+    }
+
+    fn nothing_to_recover(self, why: &str) -> Result<(), Failure> {
+        let text = format!("{why}, so there is nothing to recover.");
+        self.finish(&text, &json!({ "loss": null, "accepted": false }))
+    }
+
+    fn finish(self, text: &str, object: &Value) -> Result<(), Failure> {
+        Output::new(self.json).result(text, object)
+    }
 }

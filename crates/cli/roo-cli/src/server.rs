@@ -130,6 +130,13 @@ pub(crate) struct ConfigArguments {
     container: bool,
 }
 
+impl ConfigArguments {
+    /// Whether there is a whole configuration, and not just options such as `--data-dir`.
+    pub(crate) const fn is_named(&self) -> bool {
+        self.container || !self.what.is_empty()
+    }
+}
+
 impl From<ConfigArguments> for ServerArguments {
     fn from(config: ConfigArguments) -> Self {
         Self {

@@ -3,8 +3,7 @@
 //!
 //! The server's log and `roo status` both print this explanation.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use roo_proto::ensemble::Ensemble;
@@ -15,6 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::hexadecimal::zxid;
 
+/// The sentence that follows the advice to bring back servers or files.
+pub const RECOVER_ADVICE: &str = "If that is impossible, run `roo recover zoo.cfg` on any running \
+                                  server; that can lose acknowledged writes";
+
 /// Why an election is blocked, as seen by one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,8 +26,6 @@ pub struct Waiting {
     pub missing: Vec<i64>,
     /// The recovering voters. If no voter is missing, only those with the highest known position.
     pub recovering: Vec<i64>,
-    /// The voter on which to run `roo recover` first: the recovering one with the most data left.
-    pub first: i64,
     /// The highest zxid that any recovering voter is known to have had; `None` if all were empty.
     #[serde(with = "zxid")]
     #[serde(rename = "had")]
@@ -38,24 +39,18 @@ pub struct Voters {
     pub missing: BTreeSet<ServerId>,
     /// The recovering voters, each with its highest known position from before it lost data.
     pub recovering: Vec<(ServerId, Position)>,
-    /// The position at which each voter's history currently ends.
-    pub positions: BTreeMap<ServerId, Position>,
     /// The position of the candidate that this server votes for, if any.
     pub candidate_position: Option<Position>,
-    /// Whether `roo recover` has been run on any voter.
-    pub is_forced: bool,
 }
 
 impl Waiting {
-    /// Diagnoses a blocked election. Returns `None` if `roo recover` wouldn't help.
+    /// Diagnoses a blocked election. Returns `None` if recovering voters aren't the reason.
     #[must_use]
     pub fn diagnose(ensemble: &Ensemble, voters: Voters) -> Option<Self> {
         let Voters {
             missing,
             mut recovering,
-            positions,
             candidate_position,
-            is_forced,
         } = voters;
         let present: BTreeSet<_> = ensemble
             .voters()
@@ -66,16 +61,7 @@ impl Waiting {
         let mut intact = present.clone();
         intact.retain(|id| recovering.iter().all(|(other, _)| other != id));
         let is_quorum = |ids| ensemble.tolerated_failures(ids).is_some();
-        let (first, _) = *recovering
-            .iter()
-            .max_by_key(|(id, highest_known)| (positions.get(id), *highest_known, Reverse(*id)))?;
-        // After `roo recover`, a server counts as intact, but it won't vote for a shorter history
-        // than another voter has. So a recovering voter with more data still blocks the election.
-        let is_blocked_despite_force = is_forced
-            && intact
-                .iter()
-                .all(|id| positions.get(id) < positions.get(&first));
-        if !is_quorum(&present) || (is_quorum(&intact) && !is_blocked_despite_force) {
+        if !is_quorum(&present) || is_quorum(&intact) {
             return None;
         }
         let latest = recovering
@@ -89,7 +75,6 @@ impl Waiting {
             recovering.retain(|(_, highest_known)| *highest_known == latest);
         }
         Some(Self {
-            first: first.0,
             missing: missing.iter().map(|id| id.0).collect(),
             recovering: recovering.iter().map(|(id, _)| id.0).collect(),
             highest_known_zxid: (latest != Position::default()).then_some(latest.zxid),
@@ -120,16 +105,7 @@ impl fmt::Display for Waiting {
                  because {recovering} {verb} recovering. Start {missing}"
             )?;
         }
-        let target = if self.missing.is_empty() || self.recovering.len() == 1 {
-            names(&[self.first])
-        } else {
-            format!("one server at a time, first on server {}", self.first)
-        };
-        write!(
-            f,
-            ". If that is impossible, run `roo recover zoo.cfg` on {target}; with \
-             --accept-data-loss, that can lose acknowledged writes"
-        )
+        write!(f, ". {RECOVER_ADVICE}")
     }
 }
 
@@ -137,18 +113,14 @@ impl fmt::Display for Waiting {
 mod tests {
     use super::*;
 
-    /// Recovering voters are pairs of an id and the counter that it had. Server N has N records left.
+    /// Recovering voters are pairs of an id and the counter that it had.
     fn voters(missing: &[i64], recovering: &[(i64, u32)], offered: u32) -> Voters {
         let at = |counter| Position::of(Zxid::new(1, counter));
         let recovering = recovering.iter().map(|(id, had)| (ServerId(*id), at(*had)));
         Voters {
             missing: missing.iter().copied().map(ServerId).collect(),
             recovering: recovering.collect(),
-            positions: [1, 2, 3]
-                .map(|id: u32| (ServerId(id.into()), at(id)))
-                .into(),
             candidate_position: Some(at(offered)),
-            is_forced: false,
         }
     }
 
@@ -161,23 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_with_the_most_data_is_forced_first() {
-        let text = waiting(&[3], &[(1, 9), (2, 5)], 1).unwrap().to_string();
-        assert!(text.contains("at a time, first on server 2;"), "{text}");
-        let text = waiting(&[], &[(2, 9), (3, 8)], 1).unwrap().to_string();
-        assert!(text.contains("zoo.cfg` on server 3;"), "{text}");
-        let others_forced = Voters {
-            is_forced: true,
-            ..voters(&[], &[(3, 9)], 0)
-        };
-        assert_eq!(
-            Waiting::diagnose(&ensemble(), others_forced).unwrap().first,
-            3
-        );
-    }
-
-    #[test]
-    fn recover_is_only_offered_where_it_helps() {
+    fn recovering_voters_are_only_blamed_if_they_block_the_election() {
         assert_eq!(waiting(&[3], &[], 5), None, "nobody is recovering");
         assert_eq!(
             waiting(&[], &[(2, 9)], 5),

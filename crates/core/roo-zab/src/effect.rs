@@ -80,8 +80,8 @@ impl CloseReason {
         } else if matches!(self, Self::EpochAhead) {
             Some(
                 "if it keeps trying, an election begins a later epoch; if it still can't join after \
-                 that, stop that server and move its version-2 away, so that it copies the leader's \
-                 data",
+                 that, stop that server and run `roo recover zoo.cfg --rejoin` there, so that it \
+                 copies the leader's data",
             )
         } else {
             None
@@ -211,6 +211,8 @@ pub enum FileEffect {
     },
     /// Persist that this server is recovering: it may have lost data, and counts towards no quorum.
     BeginRecovery(Recovering),
+    /// Durably record that an operator has told this server to trust the data that it has.
+    ForceRecovery,
     /// Write the commit mark and the other voters' progress, without a sync. Earlier records must
     /// be durable first.
     RecordProgress {

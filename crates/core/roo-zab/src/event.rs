@@ -1,9 +1,11 @@
 //! Events: the input of the Zab state machine.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Zxid};
 
+use crate::forced_recovery::Order;
 use crate::message::{LinkId, Message, Notification, Proposal};
 
 /// The two epoch files.
@@ -97,6 +99,8 @@ pub enum Event {
         /// The last zxid in the log.
         last: Zxid,
     },
+    /// An operator has accepted that writes may be lost. Only a server in an election obeys.
+    ForceRecovery(Box<Order>),
     /// A comparison of digests has shown that this server's tree differs from a quorum's, so its
     /// data must be replaced.
     Diverged,

@@ -47,6 +47,8 @@ pub enum Bug {
     /// A server that has lost its history votes as soon as it has any notification from each voter,
     /// and not necessarily for the latest history.
     EarlyRecoveryVote,
+    /// After a forced recovery, the servers go on without the one with the best history if it fails.
+    ForgottenBestHistory,
     /// A server votes for a candidate that it can't connect to.
     UnreachableCandidate,
     /// A new leader counts the ACKEPOCH of a learner with a later history, without fetching its

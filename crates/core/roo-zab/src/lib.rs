@@ -16,6 +16,7 @@
 //! - `history`: how to bring a learner up to date
 //! - `quorum`: the definition of a quorum
 //! - `reconfig_view`: what a leader checks before it proposes another ensemble
+//! - [`forced_recovery`][]: how servers continue after an operator has accepted a loss
 //! - [`status`][]: monitoring
 //! - [`trace`][]: steps that are checked against the specification
 //! - [`injected_bugs`][]: known bugs, for tests
@@ -32,6 +33,7 @@ mod durable;
 pub mod effect;
 mod election;
 pub mod event;
+pub mod forced_recovery;
 mod history;
 pub mod injected_bugs;
 mod leader;

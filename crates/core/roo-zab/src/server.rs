@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
-use roo_proto::recovery::{Cause, Recovering, WitnessedZxids};
+use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
 use crate::config::Config;
 use crate::connectivity::Connectivity;
@@ -23,7 +23,7 @@ pub(crate) const MAX_EPOCH: u32 = i32::MAX.unsigned_abs() - 1;
 /// epochs.
 pub(crate) const MAX_EPOCH_LEAD: u32 = 1 << 20;
 /// How many epochs are skipped after `roo recover`, or a restore of all servers.
-const FORCED_RECOVERY_EPOCH_GAP: u32 = 1_000;
+pub(crate) const FORCED_RECOVERY_EPOCH_GAP: u32 = 1_000;
 
 /// The highest election round. Java uses a signed number.
 pub(crate) const MAX_ROUND: u64 = i64::MAX.unsigned_abs();
@@ -59,6 +59,9 @@ pub(crate) struct Server {
     /// of the persisted ensemble, which survives if the data is deleted. A forced recovery raises
     /// it.
     pub(crate) epoch_floor: u32,
+    /// Where the history ends from which an operator has agreed to continue. While this server is
+    /// forced, it votes for no candidate that is behind.
+    pub(crate) forced_position: Position,
     /// The highest accepted epoch that a voter claimed while this server led an older epoch.
     pub(crate) claimed_epoch: u32,
     /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last

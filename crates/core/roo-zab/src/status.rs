@@ -116,11 +116,6 @@ pub struct Status {
     /// During an election: the other voters that are recovering, each with the highest position
     /// that it's known to have reached.
     pub recovering_voters: Vec<(ServerId, Position)>,
-    /// During an election: the current epoch and last zxid of this server and the other voters.
-    pub positions: Vec<(ServerId, Position)>,
-    /// During an election: whether an operator has run `roo recover` on this server or another
-    /// voter.
-    pub is_forced: bool,
     /// The last zxid in the log.
     pub last_proposed: Zxid,
     /// The last zxid known to be committed.

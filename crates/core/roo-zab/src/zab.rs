@@ -8,6 +8,7 @@
 //!        +-- a reconfiguration named the leader --^
 //! ```
 
+mod forcing;
 mod monitoring;
 mod queries;
 
@@ -91,6 +92,7 @@ impl Zab {
                 role: Role::Looking,
                 injected_bugs: InjectedBugs::default(),
                 epoch_floor,
+                forced_position: Position::default(),
                 claimed_epoch: 0,
                 has_seen_withdrawal: false,
                 followed_epoch: None,
@@ -235,6 +237,7 @@ impl Zab {
             Event::ConfirmLeadership | Event::PingNow | Event::TransferLeadership { .. } => {
                 self.on_leader_request(&event, effects);
             }
+            Event::ForceRecovery(order) => self.on_force_recovery(&order, effects),
             Event::DeadlineReached => return self.on_deadline(effects),
             Event::ProcessPaused => match &mut self.role_state {
                 RoleState::Leading(leader) => leader.extend_deadlines(&self.server),

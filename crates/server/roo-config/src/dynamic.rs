@@ -161,7 +161,10 @@ impl ConfigFiles {
         let canonical = fs::canonicalize(&dynamic).map_err(write_error(&dynamic, "resolve"))?;
         let my_member = ensemble.members.get(&me);
         let ports = my_member.map(Port::listed_in).unwrap_or_default();
-        let new = rewritten(&old, &canonical, &ports, self.listen);
+        let mut new = rewritten(&old, &canonical, &ports, self.listen);
+        if ensemble.voters().count() == 1 {
+            new = without_standalone_mode(&new);
+        }
         if new != old {
             if !has_key(&old, "dynamicConfigFile") {
                 let backup = self.backup();
@@ -276,6 +279,23 @@ pub fn rewritten(content: &[u8], dynamic: &Path, ports: &[Port], listen: Listen)
     let path = dynamic.to_string_lossy().replace('\\', "\\\\");
     output.extend_from_slice(format!("dynamicConfigFile={path}\n").as_bytes());
     output
+}
+
+/// The content of `zoo.cfg` with `standaloneEnabled=false`. Without that, the only survivor of a
+/// forced recovery would restart as a standalone server, which no other can join.
+fn without_standalone_mode(content: &[u8]) -> Vec<u8> {
+    const LINE: &[u8] = b"standaloneEnabled=false";
+    if entries(content).any(|(_, lines)| lines.trim_ascii() == LINE) {
+        return content.to_vec();
+    }
+    let mut output = Vec::new();
+    for (key, lines) in entries(content) {
+        if key.is_none_or(|key| key.trim_start_matches("zookeeper.") != "standaloneEnabled") {
+            output.extend_from_slice(&lines);
+            output.push(b'\n');
+        }
+    }
+    [&output, LINE, b"\n"].concat()
 }
 
 fn is_ensemble_key(key: &str, ports: &[Port], listen: Listen) -> bool {

@@ -111,9 +111,8 @@ export default {
   'the ensemble waits for {servers}, which may have writes that the others lack, because {servers2} {_} recovering':
     '由于{servers2} 正在恢复，集群正在等待{servers}，它可能持有其他服务器缺少的写入',
   'Start {servers}': '请启动{servers}',
-  'If that is impossible, run `roo recover zoo.cfg` on {text}; with --accept-data-loss, that can lose acknowledged writes':
-    '如果无法做到，请运行 `roo recover zoo.cfg`（{text}）；使用 --accept-data-loss 可能丢失已确认的写入',
-  'one server at a time, first on server {id}': '逐台运行，从服务器 {id} 开始',
+  'If that is impossible, run `roo recover zoo.cfg` on any running server; that can lose acknowledged writes':
+    '如果无法做到，请在任意一台运行中的服务器上运行 `roo recover zoo.cfg`；这可能丢失已确认的写入',
 
   // Findings: disks and damage
   "{servers} has a stalled disk: it hasn't been able to log writes for {time}":

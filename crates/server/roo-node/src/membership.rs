@@ -129,7 +129,7 @@ pub(crate) fn warn_of_config_mismatch(configured: &Ensemble, active: &Ensemble, 
     if active.supersedes(configured) {
         tracing::warn!(
             active = %names(active),
-            "the server list in zoo.cfg is out of date, because `roo member` has changed the \
+            "the server list in zoo.cfg is out of date, because a command has changed the \
              ensemble: `roo doctor` prints the current lines"
         );
     }

@@ -63,13 +63,15 @@ pub struct Environment {
     pub epoch_token: u64,
 }
 
-/// What a member of an ensemble does with damaged files. A standalone server always refuses them.
+/// What a start does with damaged files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDamage {
-    /// Move them aside, and get the data from the leader.
+    /// Move them aside, and get the data from the leader. A standalone server refuses them.
     Recover,
     /// Return an error.
     Refuse,
+    /// Continue with what is left, on an operator's order. This is a *forced* start.
+    Accept,
 }
 
 /// A start that has decided the membership, but hasn't loaded the history yet.
@@ -79,6 +81,7 @@ pub struct Startup {
     /// The configuration, corrected with the ensemble that the directory records.
     pub config: NodeConfig,
     environment: Environment,
+    on_damage: OnDamage,
     plan: StartPlan,
 }
 
@@ -92,6 +95,7 @@ impl Startup {
         dir: &DataDir,
         mut config: NodeConfig,
         environment: Environment,
+        on_damage: OnDamage,
         has_alias: AliasCheck<'_>,
     ) -> Result<Self, StoreError> {
         data_dir::read_my_id(disk.as_ref(), &config.data_dir)?;
@@ -99,13 +103,18 @@ impl Startup {
             member: config.member.as_ref().map(|member| member.me),
             random: environment.directory_ids,
             now: environment.now,
-            is_forced: dir.has_force_mark(disk.as_ref())?,
+            is_forced: on_damage == OnDamage::Accept,
         };
         let mut plan = StartPlan::read(disk.as_ref(), dir, inputs)?;
         require_known_membership(&config, &mut plan)?;
         clones::detach_from_original(&config, &mut plan, has_alias)?;
         if let Some(member) = &mut config.member {
             load_membership(member, &mut plan.meta.cluster.ensembles);
+            // Other voters may have what this one lacks, and only a running server can ask them.
+            let mut ensembles = member.pending_list.iter().chain([&member.ensemble]);
+            if ensembles.any(|it| it.tolerated_failures(&[member.me].into()).is_none()) {
+                plan.keep_recovering();
+            }
         }
         let dir = dir.without_locks();
         Ok(Self {
@@ -113,6 +122,7 @@ impl Startup {
             dir,
             config,
             environment,
+            on_damage,
             plan,
         })
     }
@@ -121,11 +131,7 @@ impl Startup {
     ///
     /// # Errors
     /// If the disk fails, or files are damaged or missing and the server can't recover them.
-    pub fn load(
-        self,
-        loader: &mut dyn Loader,
-        on_damage: OnDamage,
-    ) -> Result<LoadedNode, StoreError> {
+    pub fn load(self, loader: &mut dyn Loader) -> Result<LoadedNode, StoreError> {
         let (disk, dir, config, now) = (
             self.disk.as_ref(),
             &self.dir,
@@ -135,7 +141,7 @@ impl Startup {
         let member = config
             .member
             .as_ref()
-            .filter(|_| on_damage == OnDamage::Recover);
+            .filter(|_| self.on_damage != OnDamage::Refuse);
         let had_data = self.plan.had_state;
         cluster_id::log_inherited_files(disk, dir, &self.plan.meta, config, now)?;
         // A standalone server applies its whole log. So does a member that may serve reads without a

@@ -33,8 +33,8 @@ mod server;
 mod watches;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use roo_config::ServerConfig;
@@ -50,7 +50,7 @@ use crate::access::login::Authenticator;
 use crate::access::{self, Principal, Refusal, Right};
 use crate::client::administration::Arguments;
 use crate::shared::Shared;
-use crate::shared::inbox::Input;
+use crate::shared::inbox::{self, Input};
 use command::{Command, Handler};
 use disk_forecast::DiskForecast;
 use ensemble::Mode;
@@ -185,12 +185,6 @@ impl Admin {
         timeout: Duration,
         read: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Option<T> {
-        let (result, received) = mpsc::sync_channel(1);
-        let query = move |replica: &Replica| {
-            // The caller may have timed out.
-            let _ = result.send(read(replica));
-        };
-        self.shared.inbox.push(Input::Query(Box::new(query)));
-        received.recv_timeout(timeout).ok()
+        inbox::query(&self.shared.inbox, timeout, read)
     }
 }

@@ -4,10 +4,12 @@
 //! - `dispatcher`: sends replies and watch events
 //! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
 //! - [`peer_inbox`][]: messages from other servers
+//! - `forced_recovery`: carries out `roo recover` with the other servers
 //! - `history_thread`: reads the log for learners
 //! - `salvage_thread`: rebuilds a damaged log together with the other servers
 
 pub(crate) mod dispatcher;
+pub(crate) mod forced_recovery;
 pub(crate) mod history_thread;
 pub mod member;
 pub mod peer_inbox;

@@ -198,13 +198,8 @@ impl BoundServer {
         let (mut node, worker) = node.finish(TreeSummary::of(&loaded.state))?;
         let stats = Arc::new(ServerStats::default());
         loaded.record_stats(&node.opened, &stats);
-        let replica = replica(
-            &config,
-            passwords.keys,
-            &mut node,
-            &loaded.state,
-            clock.now(),
-        );
+        let (keys, now) = (passwords.keys, clock.now());
+        let replica = replica(&config, keys, &mut node, &loaded.state, now);
         let (sasl, keytab) = logins(&config)?;
         let backup = BackupState::new(&config, last).map(Arc::new);
         let traces = Traces::start(&config.traces, clock)?.map(Arc::new);
@@ -230,6 +225,8 @@ impl BoundServer {
                 was_removed: false.into(),
                 peers: Mutex::default(),
                 kinds: Mutex::default(),
+                links: OnceLock::new(),
+                accepted_recovery: Mutex::default(),
             }),
             clients: Clients::new(io, &config, clock.now()),
             sasl,

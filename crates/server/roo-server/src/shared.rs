@@ -36,6 +36,7 @@ use roo_base::clock::Clock;
 use roo_base::memory::Memory;
 use roo_config::ServerConfig;
 use roo_node::cluster_id::ClusterIdTracker;
+use roo_peer::PeerLinks;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time};
 use roo_replica::Role;
@@ -152,6 +153,10 @@ pub struct EnsembleView {
     pub peers: Mutex<PeerTable>,
     /// Whether each peer ran RooKeeper or Apache ZooKeeper when this server last connected to it.
     pub(crate) kinds: Mutex<BTreeMap<ServerId, PeerKind>>,
+    /// The links to the other servers, once they are started.
+    pub(crate) links: OnceLock<Weak<PeerLinks>>,
+    /// What other servers fetch while this one coordinates a forced recovery; otherwise empty.
+    pub(crate) accepted_recovery: Mutex<Vec<u8>>,
 }
 
 impl EnsembleView {

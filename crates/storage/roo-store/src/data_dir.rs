@@ -1,8 +1,8 @@
 //! Opens and locks the data directory. Java: `FileTxnSnapLog`.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
@@ -17,8 +17,6 @@ use crate::small_file;
 pub const VERSION_DIR: &str = "version-2";
 /// An operator creates this file to confirm that a directory is meant to be empty.
 const INITIALIZE_FILE: &str = "initialize";
-/// `roo recover` creates this file in `dataDir`: the next start trusts whatever data is left.
-pub const FORCE_FILE: &str = "roo.recover";
 /// Locked while a server runs; Apache ignores it.
 pub(crate) const LOCK_FILE: &str = "roo.lock";
 /// Maximum length of `myid`.
@@ -103,22 +101,6 @@ impl DataDir {
         }
     }
 
-    /// Whether there is a [`FORCE_FILE`].
-    ///
-    /// # Errors
-    /// If this can't be determined.
-    pub fn has_force_mark(&self, disk: &dyn Disk) -> Result<bool, StoreError> {
-        Ok(small_file::read(disk, &self.root().join(FORCE_FILE), 1)?.is_some())
-    }
-
-    /// Removes the [`FORCE_FILE`], which is valid for one start.
-    ///
-    /// # Errors
-    /// If it cannot be removed.
-    pub fn remove_force_mark(&self, disk: &dyn Disk) -> Result<(), StoreError> {
-        small_file::remove(disk, &self.root().join(FORCE_FILE))
-    }
-
     // Compat: C-55 Apache's server looks only in dataLogDir, but its own script creates the file
     // elsewhere.
     fn initialize_file_paths(&self) -> impl Iterator<Item = PathBuf> {
@@ -200,26 +182,13 @@ pub fn is_in_use(disk: &dyn Disk, data_dir: &Path) -> Result<bool, StoreError> {
     Ok(exists && disk.lock(&path).at("lock", &path)?.is_none())
 }
 
-/// Creates the [`FORCE_FILE`] in the real file system, unless it exists. The server can read and
-/// remove it, even if this process belongs to root.
-///
-/// # Errors
-/// If it cannot be created.
-pub fn create_force_mark(data_dir: &Path) -> Result<(), StoreError> {
-    let path = data_dir.join(FORCE_FILE);
-    // `create_new` doesn't follow a symbolic link that the server's user may have put there.
-    let file = match fs::File::create_new(&path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-        created => created.at("create", &path)?,
-    };
-    let readable = Permissions::from_mode(0o644);
-    file.set_permissions(readable).at("create", &path)?;
-    if let Ok(dir) = fs::metadata(data_dir.join(VERSION_DIR)) {
-        // Ignore a failure: only root may change the owner, and the owner only matters in a
-        // directory with the sticky bit.
-        let _ = fchown(&file, Some(dir.uid()), Some(dir.gid()));
-    }
-    Ok(())
+/// The ids of the user and the group as which the server runs, judging by the files in `dataDir`.
+#[must_use]
+pub fn owner(data_dir: &Path) -> Option<(u32, u32)> {
+    // The server's user could point a symbolic link at a file of root.
+    let of = |name| fs::symlink_metadata(data_dir.join(name)).ok();
+    let file = [LOCK_FILE, VERSION_DIR, "."].into_iter().find_map(of)?;
+    Some((file.uid(), file.gid()))
 }
 
 /// The subdirectory `version-2`, where servers keep their files, or else `dir` itself.

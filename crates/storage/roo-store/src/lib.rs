@@ -26,6 +26,7 @@
 //! - [`log_location`][]: which directories belong together
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
 //! - [`small_file`][]: replacing small files atomically
+//! - [`mailbox`][]: messages from `roo recover`; [`retirement`]: emptying a directory for it
 //! - `aligned_buffer`: memory for direct I/O
 //! - [`error`][]: the errors; [`injected_bugs`][]: bugs that the simulator must find
 
@@ -44,6 +45,7 @@ pub mod injected_bugs;
 pub mod keys;
 pub mod log;
 pub mod log_location;
+pub mod mailbox;
 pub mod meta;
 mod metadata_file;
 pub mod overlay_disk;
@@ -51,6 +53,7 @@ pub mod predecessors;
 pub mod recovery;
 pub mod replaced_files;
 pub mod retention;
+pub mod retirement;
 pub mod rewriting;
 pub mod salvage;
 pub mod scrub;

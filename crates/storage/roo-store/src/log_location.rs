@@ -12,7 +12,7 @@ use roo_proto::ids::Zxid;
 use crate::data_dir::{DataDir, LOCK_FILE, VERSION_DIR};
 use crate::disk::{Disk, OpenMode};
 use crate::epoch_file::EpochFile;
-use crate::error::{IoContext, REPAIR, StoreError};
+use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, list_snapshots};
 use crate::log::reader::last_zxid;
 use crate::meta::{self, Meta, legacy};
@@ -231,11 +231,9 @@ pub fn require_apaches_logs(
         return Err(StoreError::layout(
             data_log_dir,
             "Apache's server left snapshots, but its logs with the latest changes aren't here",
-            format!(
-                "set dataLogDir as in its zoo.cfg, and check that the disk is mounted. If the logs \
-                 are gone for good: {REPAIR}. If nothing was ever written to the ensemble, move \
-                 version-2 away on all servers"
-            ),
+            "set dataLogDir as in its zoo.cfg, and check that the disk is mounted. If the logs \
+                 are gone for good, or nothing was ever written to the ensemble, run `roo recover \
+                 zoo.cfg --rejoin`",
         ));
     }
     Ok(())

@@ -89,7 +89,7 @@ pub fn is_staged(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "next")
 }
 
-fn staged_path(path: &Path) -> PathBuf {
+pub(crate) fn staged_path(path: &Path) -> PathBuf {
     path.with_added_extension("next")
 }
 

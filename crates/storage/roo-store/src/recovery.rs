@@ -200,7 +200,7 @@ pub struct ReplayReport {
 fn undecodable(record: &Record<'_>, what: &str) -> StoreError {
     let advice = "nothing was changed; `roo log dump` shows the records. If a later version wrote \
                   them, use that; otherwise restore a backup, or in an ensemble whose other servers \
-                  are in sync, move this server's version-2 directories away";
+                  are in sync, run `roo recover zoo.cfg --rejoin`";
     StoreError::corrupt(record.file, record.offset, what, advice)
 }
 

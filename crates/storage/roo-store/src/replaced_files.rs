@@ -27,10 +27,18 @@ pub enum Reason {
     /// The leader lacks committed writes: all files move to `version-2.lost-DATE`. That may be the
     /// last copy, so only an operator removes it.
     Lost,
+    /// An operator has emptied the server: all files move to `version-2.retired-DATE`, and stay.
+    Retired,
 }
 
 impl Reason {
-    const ALL: [Self; 4] = [Self::Replaced, Self::Cut, Self::Damaged, Self::Lost];
+    const ALL: [Self; 5] = [
+        Self::Replaced,
+        Self::Cut,
+        Self::Damaged,
+        Self::Lost,
+        Self::Retired,
+    ];
 
     const fn label(self) -> &'static str {
         match self {
@@ -38,6 +46,7 @@ impl Reason {
             Self::Cut => "cut",
             Self::Damaged => "damaged",
             Self::Lost => "lost",
+            Self::Retired => "retired",
         }
     }
 
@@ -47,7 +56,7 @@ impl Reason {
             Self::Replaced => Some(3),
             Self::Damaged => Some(MAX_DAMAGED_DIRS),
             Self::Cut => Some(8),
-            Self::Lost => None,
+            Self::Lost | Self::Retired => None,
         }
     }
 }

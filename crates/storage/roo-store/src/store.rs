@@ -379,6 +379,18 @@ impl Store {
         refuse_endless_repairs(self.health(), self.dir.root(), now)
     }
 
+    /// Durably ends a member's recovery with the data that it has, on an operator's order.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn force_recovery(&mut self, now: WallTime) -> Result<(), StoreError> {
+        let state = &mut self.state;
+        (state.health.recovering, state.health.forced_at) = (None, Some(now));
+        (state.is_forced, state.inherited) = (true, self.last);
+        state.witnessed.clear();
+        self.save()
+    }
+
     /// Durably records damage that was found.
     ///
     /// # Errors

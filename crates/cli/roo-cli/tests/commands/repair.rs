@@ -1,12 +1,13 @@
 //! What operators see when a server's files are damaged, and `roo recover`.
 
+mod ensembles;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use roo_proto::ids::ServerId;
-use roo_store::data_dir::FORCE_FILE;
 use roo_store::disk::OsDisk;
 use roo_store::state_file::StoredState;
 use roo_testkit::disk::{Damage, files_by_zxid, used_length};
@@ -22,31 +23,37 @@ use crate::support::{Output, command, contents};
 const ACCEPT: &[&str] = &["--accept-data-loss"];
 const WRITES: usize = 20;
 
-/// The configurations of three servers, with the numbers 1 to 3.
-struct ThreeServers {
+/// The configurations of servers with the numbers 1 to `N`.
+struct Servers<const N: usize> {
     dir: TempDir,
     ports: Vec<u16>,
 }
 
-impl ThreeServers {
+type ThreeServers = Servers<3>;
+
+impl<const N: usize> Servers<N> {
     fn new() -> Self {
-        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(6).unwrap());
+        Self::with("")
+    }
+
+    fn with(lines: &str) -> Self {
+        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(2 * N).unwrap());
         let this = Self { dir, ports };
         let line = |id: usize| {
             format!(
                 "server.{id}=127.0.0.1:{};{}\n",
-                this.ports[id + 2],
+                this.ports[N + id - 1],
                 this.address(id)
             )
         };
-        let list: String = (1..=3).map(line).collect();
-        for id in 1..=3 {
+        let list: String = (1..=N).map(line).collect();
+        for id in 1..=N {
             let data = this.home(id).join("data");
             fs::create_dir_all(&data).unwrap();
             fs::write(data.join("myid"), id.to_string()).unwrap();
             let text = format!(
                 "dataDir={}\ntickTime=1000\ninitLimit=60\nsyncLimit=30\npreAllocSize=64\n\
-                 4lw.commands.whitelist=*\n{list}",
+                 4lw.commands.whitelist=*\n{lines}{list}",
                 data.display()
             );
             fs::write(this.home(id).join("zoo.cfg"), text).unwrap();
@@ -66,14 +73,14 @@ impl ThreeServers {
         Server::of(&self.home(id))
     }
 
-    fn start_all(&self) -> [Server; 3] {
-        let servers = [1, 2, 3].map(|id| self.start(id));
-        self.await_status("3 of 3 voters are in sync");
+    fn start_all(&self) -> [Server; N] {
+        let servers = std::array::from_fn(|index| self.start(index + 1));
+        self.await_status(&format!("{N} of {N} voters are in sync"));
         servers
     }
 
     fn roo(&self, words: &[&str]) -> Output {
-        let hosts = [1, 2, 3].map(|id| self.address(id).to_string()).join(",");
+        let hosts = Vec::from_iter((1..=N).map(|id| self.address(id).to_string())).join(",");
         Output::of(&mut command(&hosts, self.dir.path(), words))
     }
 
@@ -138,10 +145,6 @@ fn recover(home: &Path, words: &[&str]) -> Output {
     Output::of(with_config("recover", home).args(words))
 }
 
-fn has_force_file(home: &Path) -> bool {
-    home.join("data").join(FORCE_FILE).exists()
-}
-
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn operators_see_a_repair_from_its_beginning_to_its_end() {
@@ -156,7 +159,7 @@ fn operators_see_a_repair_from_its_beginning_to_its_end() {
 
     let waits = "the ensemble waits for server 3, which may have writes that the others lack, \
                  because server 2 is recovering. Start server 3. If that is impossible, run `roo \
-                 recover zoo.cfg` on server 2;";
+                 recover zoo.cfg` on any running server;";
     let verdict = "2 of 3 voters are reachable, and 1 of them is recovering. An election needs 2 \
                    voters with intact data, or all 3.";
     three.await_status(waits).assert_all(1, &[verdict]);
@@ -306,7 +309,7 @@ fn repeated_damage_is_a_failing_disk_and_ends_the_repairs() {
     let output = Output::of(&mut with_config("server", &home));
     output.assert_code(3);
     output.assert_err("found damage 10 times within an hour");
-    let texts = ["the server has given up", "replace the disk"];
+    let texts = ["the disk is failing"];
     recover(&home, &[]).assert_all(6, &texts);
 }
 
@@ -325,36 +328,29 @@ fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss
     one.stop();
     let home = three.home(2);
     remove_logs(&home);
-    let [two, _third] = [2, 3].map(|id| three.start(id));
+    let _running = [2, 3].map(|id| three.start(id));
 
     let missing = format!("at least up to {last:#x}");
     let texts = [
         "changes are missing",
-        "Left:    no data",
+        "from server 3",
         &missing,
-        "Risk:",
-        "could elect a second leader",
+        "exist only on server 1",
         "Nothing was changed",
     ];
     recover(&home, &[]).assert_all(6, &texts);
-    recover(&three.home(3), ACCEPT).assert_all(0, &["there is nothing to recover"]);
-    assert!(!has_force_file(&home) && !has_force_file(&three.home(3)));
     three.await_status("the ensemble waits for server 1");
 
-    recover(&home, ACCEPT).assert_all(0, &["restarts within seconds"]);
+    recover(&home, ACCEPT).assert_all(0, &["Server 3 is the leader"]);
     let output = three.await_status("Degraded: can't tolerate another failure.");
     output.assert_all(
         6,
         &["server 2 was forced to continue with its remaining data"],
     );
     assert!(!output.out.contains("has repaired it"), "{output:?}");
-    assert!(!has_force_file(&home));
     assert_eq!(count(three.address(2)), WRITES);
 
-    // A file that isn't needed must not cover later damage.
-    fs::write(home.join("data").join(FORCE_FILE), "").unwrap();
-    two.await_log("because this server isn't recovering");
-    assert!(!has_force_file(&home));
+    recover(&home, ACCEPT).assert_all(0, &["there is nothing to recover"]);
 
     let _one = three.start(1);
     let lost = "server 1 had acknowledged writes that the ensemble has lost";
@@ -373,7 +369,7 @@ fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss
 }
 
 #[test]
-fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
+fn an_ensemble_that_has_lost_changes_waits_until_the_loss_is_accepted() {
     let three = ThreeServers::new();
     let [one, two, third] = three.start_all();
     write(three.address(3), "a");
@@ -391,7 +387,7 @@ fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
         1,
         &[
             "3 of 3 voters are reachable, but changes are missing.",
-            "run `roo recover zoo.cfg` on server ",
+            "run `roo recover zoo.cfg` on any running server",
         ],
     );
     let output = three.roo(&["doctor"]);
@@ -402,22 +398,21 @@ fn an_ensemble_that_has_lost_changes_waits_until_a_stopped_server_is_forced() {
     two.stop();
     let home = three.home(2);
     let before = contents(&home);
-    recover(&home, &[]).assert_all(6, &["changes are missing", &format!("up to {last:#x}")]);
+    recover(&home, ACCEPT).refused(1, "this server isn't running");
     let words = ["recover", "--data-dir", "data", "--accept-data-loss"];
     let output = Output::of(roo().args(words).current_dir(&home));
-    output.refused(3, "this is a stopped member of an ensemble");
-    output.refused(3, "`roo recover zoo.cfg`");
+    output.refused(2, "this is a stopped member of an ensemble");
+    output.refused(2, "`roo recover zoo.cfg`");
     assert!(!output.err.contains("remove"), "{output:?}");
     assert!(contents(&home) == before);
-    recover(&home, ACCEPT).assert_all(0, &["Start the server now"]);
     let _two = three.start(2);
-    assert!(!has_force_file(&home));
+    recover(&home, ACCEPT).assert_all(0, &["changes are missing", &format!("up to {last:#x}")]);
     three.await_status("3 of 3 voters are in sync");
     assert_eq!(count(three.address(1)), WRITES);
 }
 
 #[test]
-fn the_server_with_the_most_data_is_advised_and_wins_even_if_another_is_forced() {
+fn the_server_with_the_most_data_wins_wherever_the_command_runs() {
     let three = ThreeServers::new();
     let servers = three.start_all();
     // The damage in the middle of the log spares the first of these.
@@ -429,9 +424,8 @@ fn the_server_with_the_most_data_is_advised_and_wins_even_if_another_is_forced()
     damage_log(&three.home(2));
     remove_logs(&three.home(3));
     let _servers = [1, 2, 3].map(|id| three.start(id));
-    let output = three.await_status("the ensemble waits for the changes");
-    output.assert_all(1, &["run `roo recover zoo.cfg` on server 2;"]);
-    recover(&three.home(3), ACCEPT).assert_code(0);
+    three.await_status("the ensemble waits for the changes");
+    recover(&three.home(3), ACCEPT).assert_all(0, &["from server 2"]);
     three.await_status("3 of 3 voters are in sync");
     assert!(count(three.address(1)) > WRITES);
 }
@@ -462,16 +456,6 @@ fn a_standalone_server_refuses_damaged_data_until_the_loss_is_accepted() {
     recover(home, &[]).assert_all(6, &texts);
     assert!(contents(home) == before);
 
-    // The order shows until the start, and can be cancelled.
-    let order = home.join("data").join(FORCE_FILE);
-    let cancel = format!("To cancel that, delete {}.", order.display());
-    recover(home, ACCEPT).assert_all(0, &[&cancel]);
-    let output = recover(home, &[]);
-    output.assert_all(0, &["--accept-data-loss is pending", &cancel]);
-    assert!(!output.out.contains("Nothing was changed"), "{output:?}");
-    fs::remove_file(order).unwrap();
-    assert_refuses();
-
     recover(home, ACCEPT).assert_all(0, &texts);
     let server = Server::of(home);
     let left = count(server.address);
@@ -487,7 +471,7 @@ fn a_standalone_server_refuses_damaged_data_until_the_loss_is_accepted() {
     write(server.address, "b");
     server.stop();
 
-    // The loss was accepted for one start.
+    // Only that loss was accepted.
     damage_log(home);
     assert_refuses();
 }

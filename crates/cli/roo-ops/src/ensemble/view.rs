@@ -4,6 +4,7 @@ use roo_shell::terminal;
 use roo_status::health::{EnsembleHealth, Lag, ServerReport, Verdict, epoch, verdict};
 use roo_status::probe::is_recovering;
 use roo_status::status::{Product, Role, ServerStatus};
+use roo_status::waiting::RECOVER_ADVICE;
 use roo_units::{duration, size};
 use serde_json::{Value, json};
 
@@ -13,7 +14,22 @@ pub(crate) fn text(status: &EnsembleHealth) -> String {
     for problem in status.problems() {
         out.push_str(&format!("! {problem}\n"));
     }
+    if awaits_missing_servers(status) && !out.contains(RECOVER_ADVICE) {
+        out.push_str(&format!("Start the missing servers. {RECOVER_ADVICE}.\n"));
+    }
     out
+}
+
+/// Whether no server has a leader, and one of ours can't reach another server.
+fn awaits_missing_servers(status: &EnsembleHealth) -> bool {
+    let mut servers = status.servers.iter().filter_map(ServerReport::probed);
+    let members = servers.clone().filter_map(|it| it.ensemble_status());
+    members
+        .flat_map(|it| &it.peers)
+        .any(|it| it.is_reachable == Some(false))
+        && servers.all(|it| {
+            matches!(it.status.role, Role::Looking | Role::ReadOnly) && !it.status.is_disk_full
+        })
 }
 
 const HEADERS: [&str; COLUMNS] = [

@@ -19,8 +19,8 @@ use crate::message::{Notification, PeerState, Vote};
 use crate::quorum::weight;
 use crate::server::Server;
 
-/// How long a forced server waits for voters that it can't reach, in ticks. They may be restarting,
-/// because the operator has forced them, too.
+/// How long a forced server waits for voters that it can't reach, in ticks. It only matters
+/// right after a start, when they may be starting, too.
 const RESTART_TICKS: u64 = 2;
 
 impl Election {
@@ -181,6 +181,7 @@ pub(super) fn has_latest_history(vote: Vote, server: &Server) -> bool {
         .filter_map(|(id, position)| is_candidate(id).then_some(position));
     others
         .chain(own)
+        .chain([server.forced_position])
         .all(|position| position <= vote.position())
 }
 

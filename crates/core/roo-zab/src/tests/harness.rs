@@ -80,11 +80,8 @@ impl Disk {
         Some(match op {
             Op::Append(proposal) => {
                 let zxid = proposal.zxid;
-                assert!(
-                    zxid > self.last(),
-                    "the log goes back from {} to {zxid}",
-                    self.last()
-                );
+                let last = self.last();
+                assert!(zxid > last, "the log goes back from {last} to {zxid}");
                 self.history.push(proposal);
                 Event::LogDurable { upto: zxid }
             }
@@ -108,6 +105,10 @@ impl Disk {
             }
             Op::File(FileEffect::BeginRecovery(recovering)) => {
                 self.recovering = Some(recovering.merged_with(self.recovering));
+                return None;
+            }
+            Op::File(FileEffect::ForceRecovery) => {
+                self.recovering = None;
                 return None;
             }
             Op::File(FileEffect::RecordProgress {

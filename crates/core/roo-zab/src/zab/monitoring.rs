@@ -29,8 +29,6 @@ impl Zab {
             missing_voters: Vec::new(),
             awaited_listed_voters: Vec::new(),
             recovering_voters: Vec::new(),
-            positions: Vec::new(),
-            is_forced: false,
             last_proposed: log.last(),
             committed: log.committed,
             durable: log.durable,
@@ -45,10 +43,6 @@ impl Zab {
                     self.election.awaited_listed_voters(last, &self.server);
                 status.missing_voters = self.election.missing_voters(&self.server).collect();
                 status.recovering_voters = self.election.recovering_voters().collect();
-                let connectivity = &self.server.connectivity;
-                status.positions = connectivity.positions().collect();
-                status.positions.push((self.server.me(), log.position()));
-                status.is_forced = log.is_forced || connectivity.forced_voters().next().is_some();
             }
             RoleState::Leading(leader) => {
                 status.leader = Some(self.server.me());

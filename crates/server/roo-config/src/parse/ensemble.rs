@@ -99,7 +99,9 @@ impl Settings {
         let is_fallback =
             fallback.is_some_and(|fallback| fallback.display().to_string() == entries.origin);
         let voters = ensemble.voters().count();
-        if voters == 1 && options.standalone_enabled {
+        // The only survivor of a forced recovery must stay a member, so that others can join it.
+        let is_survivor = is_fallback && configured.len() > 1;
+        if voters == 1 && options.standalone_enabled && !is_survivor {
             let members: Vec<_> = ensemble.members.into_iter().collect();
             return match members.as_slice() {
                 [(id, member)] => Ok(Some(self.own_line(member, configured.get(id), is_fallback))),

@@ -44,6 +44,7 @@ impl StorageWorker {
                 self.expected_snapshot = (lineage, ancestry)
             }
             FileEffect::BeginRecovery(recovering) => self.begin_recovery(recovering, host.now())?,
+            FileEffect::ForceRecovery => self.store.force_recovery(host.now())?,
             FileEffect::RecordProgress {
                 commit_mark,
                 witnessed,

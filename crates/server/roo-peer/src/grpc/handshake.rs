@@ -211,8 +211,8 @@ fn common_refusal_text(
             hex(local.cluster_id.map(|cluster| cluster.id))
         ),
         RefusalReason::OtherEnsemble => format!(
-            "{peer_name} belongs to another ensemble ({}, here {}): check the server lines, or empty \
-             the data directory of the one that moves",
+            "{peer_name} belongs to another ensemble ({}, here {}): check the server lines, or run \
+             `roo recover zoo.cfg --rejoin` on the one that moves",
             hex(theirs.identity),
             hex(local.identity)
         ),

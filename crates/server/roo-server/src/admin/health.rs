@@ -2,18 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
-use roo_base::fatal::restart_process;
 use roo_proto::ids::{Time, WallTime};
 use roo_status::recovery::{Damage, HealthStatus};
-use roo_store::data_dir::{DataDir, FORCE_FILE, VERSION_DIR};
+use roo_store::data_dir::{DataDir, VERSION_DIR};
 use roo_store::health::{Finding, MAX_FINDINGS};
 use roo_telemetry::disk_monitor::DiskUsage;
-use roo_zab::status::Phase;
 
 use super::Admin;
 use super::local_status::millis;
+use crate::replication::forced_recovery;
 
-/// How often the server checks for the marker file with which `roo recover` forces a start.
+/// How often the server checks for a request from `roo recover`.
 const HEALTH_INTERVAL_MS: u64 = 500;
 
 impl Admin {
@@ -53,7 +52,7 @@ fn without_paths(text: &str, dir: &DataDir) -> String {
     text.replace(&dir.root().join("roo.").display().to_string(), "roo.")
 }
 
-/// Logs a failing disk, and carries out `roo recover` in a running server.
+/// Logs a failing disk, and takes requests from `roo recover`.
 #[derive(Debug, Default)]
 pub(super) struct HealthWatch {
     last_checked: Option<Time>,
@@ -84,27 +83,6 @@ impl HealthWatch {
                 health.recent_findings(now)
             );
         }
-        // After an error, the next check tries again.
-        if matches!(admin.dir.has_force_mark(admin.disk.as_ref()), Ok(true)) {
-            handle_force_marker(admin);
-        }
-    }
-}
-
-/// Handles the marker file of `roo recover`, which tells a recovering server to accept its data
-/// loss.
-fn handle_force_marker(admin: &Admin) {
-    if admin.shared.health.lock().recovering.is_some() {
-        // Only restart while there is no leader: with one, the server recovers without any loss.
-        let zab = admin.metrics.zab();
-        if zab.is_none_or(|zab| zab.phase == Phase::AwaitVotes) {
-            restart_process("continuing with the remaining data, as requested by `roo recover`");
-        }
-        return;
-    }
-    // Remove the unneeded marker. Otherwise, a later start would silently accept new damage.
-    match admin.dir.remove_force_mark(admin.disk.as_ref()) {
-        Ok(()) => tracing::warn!("removed {FORCE_FILE}, because this server isn't recovering"),
-        Err(error) => tracing::debug!(%error, "cannot remove {FORCE_FILE}"),
+        forced_recovery::check_mailbox(&admin.shared);
     }
 }

@@ -190,9 +190,7 @@ impl Admin {
         let voters = Voters {
             missing,
             recovering,
-            positions: zab.positions.iter().copied().collect(),
             candidate_position: offered,
-            is_forced: zab.is_forced,
         };
         Waiting::diagnose(&ensemble, voters).filter(|_| zab.phase == Phase::AwaitVotes)
     }

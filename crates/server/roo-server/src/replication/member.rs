@@ -171,6 +171,7 @@ pub fn connect(
         links.set_identity(fingerprint(name));
     }
     let links = Arc::new(links);
+    shared.ensemble.links.get_or_init(|| Arc::downgrade(&links));
     let announcer = Arc::clone(&links);
     shared
         .ensemble

@@ -19,7 +19,7 @@ use roo_zab::message::{LinkId, PeerKind};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use crate::replication::salvage_thread;
+use crate::replication::{forced_recovery, salvage_thread};
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::peer_table::Refusal;
@@ -233,7 +233,8 @@ impl PeerEvents for PeerInbox {
             let answer = if salvage::Source::accepts(&query) {
                 salvage_thread::answer(&shared, peer, &query)
             } else {
-                shared.console().map(|console| console.respond(&query))
+                forced_recovery::respond(&shared, peer, &query)
+                    .or_else(|| Some(shared.console()?.respond(&query)))
             };
             // The server that asked may have closed the connection.
             let _ = response.send(answer.unwrap_or_default().into());

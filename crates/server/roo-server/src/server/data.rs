@@ -59,6 +59,7 @@ impl StoredData {
             dir,
             node_config(config),
             environment,
+            on_damage,
             &has_alias,
         )?;
         if let (Some(member), Some(decided)) = (&mut config.ensemble, startup.config.member.clone())
@@ -71,7 +72,7 @@ impl StoredData {
         // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;
         let mut loader = TreeLoader::new(disk.as_ref(), dir, load_settings(config));
-        let node = startup.load(&mut loader, on_damage)?;
+        let node = startup.load(&mut loader)?;
         let mut loaded = loader.into_state();
         node.set_config_node(&mut loaded.state);
         let passwords =

@@ -1,172 +1,168 @@
-//! Determines which data would be lost if `roo recover` forced a server to continue with its
-//! remaining files. For a stopped server, it does a *trial start* whose writes stay in memory, so
-//! nothing changes on disk.
+//! What `roo recover` does in a server's data directory.
+//!
+//! It talks to a running member through [`Coordinator`]. For a stopped server, [`examine`] does
+//! *trial starts*, whose writes stay in memory, and [`force`] or [`rejoin`] changes the files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use roo_base::clock::Clock;
+use roo_base::java_text::file_timestamp;
+use roo_base::random::random;
 use roo_config::{ServerConfig, encryption_keys};
 use roo_node::membership;
-use roo_node::start::OnDamage;
+use roo_node::start::{LoadedNode, OnDamage};
 use roo_proto::ids::Zxid;
-use roo_proto::recovery::Recovering;
-use roo_status::recovery::explain;
-use roo_store::data_dir::{self, FORCE_FILE, VERSION_DIR};
-use roo_store::disk::Disk;
+use roo_store::data_dir::{self, DataDir, VERSION_DIR};
+use roo_store::disk::{Disk, OsDisk};
 use roo_store::error::StoreError;
+use roo_store::mailbox::Mailbox;
 use roo_store::overlay_disk::OverlayDisk;
 use roo_store::state_file::StoredState;
-use roo_store::{meta, small_file};
+use roo_store::{meta, retirement};
+pub use roo_zab::forced_recovery::{Order, Refusal, Summary, Survey};
 
 use super::{StartError, StoredData, open_dir};
+pub use crate::replication::forced_recovery::messages::{Answer, Answers};
+use crate::replication::forced_recovery::messages::{Request, Response, encode};
 
-/// How many times to try reading `roo.state`, which can look damaged while a running server is
-/// updating it.
-const READ_ATTEMPTS: usize = 5;
-const PASS_CONFIG_ADVICE: &str =
+/// The advice for a command line that doesn't describe the server.
+pub const PASS_CONFIG_ADVICE: &str =
     "name the server's configuration as for `roo server`, for example `roo recover zoo.cfg`";
+/// How long a running server may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
+/// How often to look for the response.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why a server doesn't trust its data.
-#[derive(Clone, Debug)]
-pub struct DataLoss {
-    /// What is wrong, one sentence each.
-    pub problems: Vec<String>,
-    /// The last zxid that is still in the files; `None` if a running server doesn't record it.
-    pub last_remaining_zxid: Option<Zxid>,
-    /// The highest zxid that the server is known to have had.
-    pub highest_known_zxid: Zxid,
-    /// Whether the server belongs to an ensemble.
-    pub is_member: bool,
-    pub is_running: bool,
-}
-
-/// Examines the data of a server, which may be running. Returns `None` if it needs no recovery.
+/// Whether a server is running in `data_dir`.
 ///
 /// # Errors
-/// If the configuration isn't that of a server that has a data directory, or if the server couldn't
-/// start even after `roo recover`.
-pub fn examine(config: ServerConfig) -> Result<Option<DataLoss>, StartError> {
-    require_data_dir(&config.data_dir)?;
-    let disk = encryption_keys::disk(&config)?;
-    let is_running = data_dir::is_in_use(disk.as_ref(), &config.data_dir)?;
-    let read = || StoredState::read(disk.as_ref(), &config.data_dir.join(VERSION_DIR));
-    let state = (1..READ_ATTEMPTS).fold(read(), |state, _| state.or_else(|_| read()));
-    if is_running {
-        // Loading the data a second time could exceed the memory of the server's container.
-        return Ok(examine_running(&state?.unwrap_or_default(), &config));
-    }
-    require_ensemble(&config, disk.as_ref())?;
-    // Ignore a damaged `roo.state` here: the trial start reports it.
-    let state = state.ok().flatten().unwrap_or_default();
-    examine_stopped(&state, config, disk)
-}
-
-/// Checks that `dir` is an existing data directory. The trial start would mistake a wrong path for
-/// the empty directory of a new server.
-fn require_data_dir(dir: &Path) -> Result<(), StoreError> {
-    // If the lookup fails, let the trial start report the error.
-    let may_exist = |name| dir.join(name).try_exists().unwrap_or(true);
-    let names = [VERSION_DIR, "myid", meta::NAME];
-    if names.into_iter().any(may_exist) {
-        return Ok(());
-    }
-    Err(StoreError::Layout {
-        path: dir.to_path_buf(),
-        what: format!("not a data directory, because it has no {VERSION_DIR}"),
-        advice: PASS_CONFIG_ADVICE.into(),
-    })
-}
-
-/// Checks that a member's directory comes with an ensemble configuration. Otherwise, the trial
-/// start would advise making the server standalone, when the operator merely didn't pass its
-/// zoo.cfg.
-fn require_ensemble(config: &ServerConfig, disk: &dyn Disk) -> Result<(), StoreError> {
-    if config.ensemble.is_some() {
-        return Ok(());
-    }
-    match membership::multi_voter_ensemble(meta::read_ensembles(disk, &config.data_dir)) {
-        None => Ok(()),
-        Some(ensemble) => Err(StoreError::Layout {
-            path: config.data_dir.clone(),
-            what: format!(
-                "this is a stopped member of an ensemble ({}), and its directory isn't enough to \
-                 examine it",
-                membership::names(&ensemble)
-            ),
+/// If that isn't a data directory. A trial start would mistake a wrong path for a new server's.
+pub fn is_running(data_dir: &Path) -> Result<bool, StartError> {
+    // If the lookup fails, the next step reports the error.
+    let may_exist = |name| data_dir.join(name).try_exists().unwrap_or(true);
+    if ![VERSION_DIR, "myid", meta::NAME].into_iter().any(may_exist) {
+        return Err(StartError::Store(StoreError::Layout {
+            path: data_dir.to_path_buf(),
+            what: format!("not a data directory, because it has no {VERSION_DIR}"),
             advice: PASS_CONFIG_ADVICE.into(),
-        }),
+        }));
+    }
+    Ok(data_dir::is_in_use(&OsDisk, data_dir)?)
+}
+
+/// The server that runs in this data directory.
+#[derive(Clone, Copy, Debug)]
+pub struct Coordinator<'a>(pub &'a Path);
+
+impl Coordinator<'_> {
+    /// Asks all servers what they have. Returns `None` for a standalone server.
+    ///
+    /// # Errors
+    /// If the server doesn't respond, or takes no part in its ensemble.
+    pub fn ask(self) -> Result<Option<Answers>, String> {
+        self.call(None)
+    }
+
+    /// Orders the servers to carry out the plan that follows from `accepted`.
+    ///
+    /// # Errors
+    /// As for [`Self::ask`], and if their state now calls for another plan.
+    pub fn force(self, accepted: &Answers) -> Result<(), String> {
+        self.call(Some(accepted.clone())).map(drop)
+    }
+
+    fn call(self, accepted: Option<Answers>) -> Result<Option<Answers>, String> {
+        let (requests, responses) = (Mailbox::requests(self.0), Mailbox::responses(self.0));
+        let failed = |error: StoreError| StartError::from(error).to_string();
+        let (id, sent) = (random(), Instant::now());
+        requests
+            .put(&OsDisk, &encode(&Request { id, accepted }))
+            .map_err(failed)?;
+        while sent.elapsed() < RESPONSE_TIMEOUT {
+            if let Some(bytes) = responses.take(&OsDisk).map_err(failed)?
+                && let Ok(response) = serde_json::from_slice::<Response>(&bytes)
+                && response.id == id
+            {
+                return response.result;
+            }
+            std::thread::park_timeout(POLL_INTERVAL);
+        }
+        requests.take(&OsDisk).map_err(failed)?;
+        Err(format!(
+            "the server in {} doesn't respond: it may still be loading its data, or its disk may be \
+             full or stalled. Check its log, or run the command on another server",
+            self.0.display()
+        ))
     }
 }
 
-fn examine_running(state: &StoredState, config: &ServerConfig) -> Option<DataLoss> {
-    let recovering = state.health.recovering?;
-    Some(DataLoss {
-        problems: vec![earlier_problem(state, recovering)],
-        last_remaining_zxid: config.force_sync.then_some(state.durable_mark),
-        highest_known_zxid: recovering.highest_known_position.zxid,
-        is_member: true,
-        is_running: true,
-    })
+/// Why a stopped server refuses to start, and what [`force`] would leave.
+#[derive(Clone, Debug)]
+pub struct DataLoss {
+    pub problem: String,
+    /// The last zxid that is still in the files.
+    pub last_remaining_zxid: Zxid,
+    /// The highest zxid that the server is known to have had.
+    pub highest_known_zxid: Zxid,
+    /// The members of the ensemble that the server would leave.
+    pub former_ensemble: Option<String>,
 }
 
-/// Tries a forced start in memory.
-fn examine_stopped(
-    before: &StoredState,
-    mut config: ServerConfig,
-    disk: Arc<dyn Disk>,
-) -> Result<Option<DataLoss>, StartError> {
-    // A member refuses to start after repeated damage. A forced start skips that check, so try an
-    // ordinary start as well.
-    let is_failing = config.ensemble.is_some() && before.health.is_failing(Clock::new().wall());
-    let refusal = is_failing
-        .then(|| ordinary_start_error(&mut config, &disk))
-        .flatten();
-    let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(disk));
-    let dir = open_dir(&config, disk.as_ref())?;
-    small_file::replace(disk.as_ref(), &config.data_dir.join(FORCE_FILE), b"")?;
-    let StoredData { node, .. } =
-        StoredData::read(&mut config, &disk, &dir, Clock::new(), OnDamage::Recover)?;
-    if node.store.health().forced_at == before.health.forced_at {
-        return Ok(None);
-    }
-    let recovering = before.health.recovering;
-    let earlier = recovering.map(|recovering| earlier_problem(before, recovering));
-    let found = node
-        .opened
-        .recovery_reasons
-        .into_iter()
-        .map(|(_, problem)| problem);
-    let mut problems: Vec<String> = earlier.into_iter().chain(found).collect();
-    if problems.is_empty() {
-        problems.push(earlier_problem(before, Recovering::EMPTY));
-    }
-    problems.extend(refusal.map(|why| format!("the server has given up, and won't start: {why}")));
-    let highest_known = recovering
-        .map(|it| it.highest_known_position.zxid)
-        .unwrap_or_default();
+/// Examines the data of a stopped server. Returns `None` if it can start.
+///
+/// # Errors
+/// If it couldn't start even after [`force`].
+pub fn examine(config: &ServerConfig) -> Result<Option<DataLoss>, StartError> {
+    let disk = encryption_keys::disk(config)?;
+    let overlay = || -> Arc<dyn Disk> { Arc::new(OverlayDisk::new(Arc::clone(&disk))) };
+    let problem = match open(config, &overlay(), OnDamage::Recover) {
+        Ok(_) => return Ok(None),
+        Err(StartError::Store(error)) => error.problem(),
+        Err(error) => return Err(error),
+    };
+    let forced = overlay();
+    let node = open(config, &forced, OnDamage::Accept)?;
+    let [before, after] =
+        [&disk, &forced].map(|disk| meta::read_ensembles(disk.as_ref(), &config.data_dir).active);
+    let state = StoredState::read(disk.as_ref(), &config.data_dir.join(VERSION_DIR));
     Ok(Some(DataLoss {
-        problems,
-        last_remaining_zxid: Some(node.opened.replayed.last),
-        highest_known_zxid: highest_known.max(before.durable_mark),
-        is_member: config.ensemble.is_some(),
-        is_running: false,
+        problem,
+        last_remaining_zxid: node.opened.replayed.last,
+        highest_known_zxid: state.ok().flatten().unwrap_or_default().durable_mark,
+        former_ensemble: before
+            .filter(|_| after.is_none())
+            .map(|it| membership::names(&it)),
     }))
 }
 
-/// Why an ordinary start would fail.
-fn ordinary_start_error(config: &mut ServerConfig, disk: &Arc<dyn Disk>) -> Option<StartError> {
-    let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
-    match open_dir(config, disk.as_ref()) {
-        Ok(dir) => StoredData::read(config, &disk, &dir, Clock::new(), OnDamage::Recover).err(),
-        Err(error) => Some(error.into()),
-    }
+/// Changes the files of a stopped server so that it starts with the data that is left.
+///
+/// # Errors
+/// If the server is running, or the disk fails.
+pub fn force(config: &ServerConfig) -> Result<(), StartError> {
+    open(config, &encryption_keys::disk(config)?, OnDamage::Accept).map(drop)
 }
 
-/// Why the server began to recover.
-fn earlier_problem(state: &StoredState, Recovering { cause, .. }: Recovering) -> String {
-    match state.health.findings.last().filter(|_| cause.is_fault()) {
-        Some(finding) => finding.what.clone(),
-        None => format!("this server is recovering, because {}", explain(cause)),
-    }
+fn open(
+    config: &ServerConfig,
+    disk: &Arc<dyn Disk>,
+    on_damage: OnDamage,
+) -> Result<LoadedNode, StartError> {
+    let dir = open_dir(config, disk.as_ref())?;
+    Ok(StoredData::read(&mut config.clone(), disk, &dir, Clock::new(), on_damage)?.node)
+}
+
+/// Moves the data of a stopped member aside. Returns the directories that have it now.
+///
+/// # Errors
+/// If the server is running, or the disk fails.
+pub fn rejoin(config: &ServerConfig) -> Result<Vec<PathBuf>, StartError> {
+    let dir = DataDir::open(&OsDisk, &config.data_dir, &config.data_log_dir, true)?;
+    Ok(retirement::retire(
+        &OsDisk,
+        &dir,
+        &file_timestamp(Clock::new().wall()),
+    )?)
 }

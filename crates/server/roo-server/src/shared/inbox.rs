@@ -1,5 +1,8 @@
 //! The inbox of the replica thread.
 
+use std::sync::mpsc;
+use std::time::Duration;
+
 use roo_base::queue::BatchQueue;
 use roo_peer::Permit;
 use roo_replica::Replica;
@@ -27,3 +30,18 @@ pub(crate) enum Input {
 
 /// The replica's inbox.
 pub(crate) type Inbox = BatchQueue<Input>;
+
+/// Runs `read` on the replica thread, and waits for its result.
+pub(crate) fn query<T: Send + 'static>(
+    inbox: &Inbox,
+    timeout: Duration,
+    read: impl FnOnce(&Replica) -> T + Send + 'static,
+) -> Option<T> {
+    let (result, received) = mpsc::sync_channel(1);
+    let query = move |replica: &Replica| {
+        // The caller may have timed out.
+        let _ = result.send(read(replica));
+    };
+    inbox.push(Input::Query(Box::new(query)));
+    received.recv_timeout(timeout).ok()
+}

@@ -2,12 +2,19 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
+use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::ServerId;
 use roo_proto::op_code;
 use roo_server::server::RunningServer;
 use roo_testkit::servers::{await_mode, four_letter_word, free_ports};
 use roo_testkit::wait::{SHORT_TIMEOUT_MS, await_some, await_true};
+use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::sync::oneshot;
 
 use crate::client::{Client, metric};
 use crate::ensemble::{configured, member_dir};
@@ -124,4 +131,46 @@ fn sessions_that_their_clients_close_have_not_expired() {
     assert!(expired() < 2);
     drop(silent);
     servers.into_iter().for_each(RunningServer::stop);
+}
+
+/// A peer that gives the same response to every query.
+#[derive(Default)]
+struct FakePeer(OnceLock<String>);
+
+impl PeerEvents for FakePeer {
+    fn deliver(&self, _: PeerEvent) {}
+
+    fn on_query(&self, _: ServerId, _: Bytes, response: oneshot::Sender<Bytes>) {
+        let _ = response.send(self.0.get().cloned().unwrap_or_default().into());
+    }
+}
+
+#[test]
+fn a_recovery_can_only_be_forced_from_the_address_of_a_member() {
+    let hosts = Hosts::new();
+    let server = hosts.start(1, &[1, 2, 3]);
+    let force_from = |host: usize| {
+        let [theirs, own] = [1, host].map(|id| hosts.ports[2 * id - 1]);
+        let list = format!("server.1=127.0.0.1:{theirs}\nserver.2=127.0.0.1:{own}");
+        let (list, peer) = (
+            Ensemble::parse(&list).unwrap(),
+            Arc::new(FakePeer::default()),
+        );
+        let parameters = Parameters::with_defaults(ServerId(2));
+        let links = PeerLinks::start(parameters, &list, None, peer.clone()).unwrap();
+        let ask = |query: &'static str| -> Value {
+            let response = links.query(ServerId(1), query.into()).blocking_recv();
+            serde_json::from_slice(&response.unwrap()).unwrap()
+        };
+        let mut summary = ask("recover: summary");
+        summary["connected"] = json!({});
+        let order = json!({ "coordinator": 1, "servers": { "1": summary }, "refusals": {} });
+        peer.0.set(order.to_string()).unwrap();
+        ask("recover: announce")
+    };
+    assert_eq!(force_from(4), false);
+    assert!(!hosts.leads(1));
+    assert_eq!(force_from(2), true);
+    hosts.await_leader(1);
+    server.stop();
 }

@@ -222,6 +222,8 @@ impl<'a> Startup<'a> {
             state.is_forced = true;
             state.witnessed.clear();
         }
+        // An operator's order doesn't cover later damage, or a copy of the directory.
+        state.is_forced &= state.health.recovering.is_none();
         if self.plan.is_forced {
             state.inherited = last;
         }
@@ -420,7 +422,10 @@ impl<'a> Startup<'a> {
         }
         let epochs = store.state.member.map(|(_, epochs)| epochs);
         if is_saved {
-            remove_marker_files(disk, dir, epochs.is_some())?;
+            // If this file stayed, a member that loses its data would look new despite its promises.
+            if epochs.is_some() {
+                dir.remove_initialize(disk)?;
+            }
         } else if is_own {
             store.file.reopen(disk);
         }
@@ -493,16 +498,6 @@ pub(super) fn save_metadata(
     meta.save()?;
     dir.mark_as_used(disk);
     legacy::remove(disk, dir)
-}
-
-/// Removes the operator's marker files `initialize` and `roo.recover`, which apply to one start. If
-/// `initialize` stayed, a member that loses its files would look new, although it has made
-/// promises.
-fn remove_marker_files(disk: &dyn Disk, dir: &DataDir, is_member: bool) -> Result<(), StoreError> {
-    if is_member {
-        dir.remove_initialize(disk)?;
-    }
-    dir.remove_force_mark(disk)
 }
 
 /// Records the damage in `roo.state`, and then moves the unusable files aside. The predecessors of

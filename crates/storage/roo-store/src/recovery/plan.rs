@@ -10,6 +10,7 @@ use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::epoch_file::{self, EpochFile};
 use crate::error::{IoContext, REPAIR, StoreError};
+use crate::health::MAX_FINDINGS;
 use crate::log_location::{Layout, LogLocation};
 use crate::meta::{self, ClusterRecord, Meta};
 use crate::metadata_file;
@@ -238,6 +239,17 @@ impl StartPlan {
         }
         self.recovery_reasons.push((Cause::Outdated, error));
         Ok(())
+    }
+
+    /// Makes a forced start only override refusals, including that of a failing disk: a member that
+    /// can't prove its files is still recovering afterwards.
+    pub fn keep_recovering(&mut self) {
+        if std::mem::take(&mut self.is_forced)
+            && let Some(state) = &mut self.state
+        {
+            let findings = &mut state.health.findings;
+            findings.drain(..findings.len().saturating_sub(MAX_FINDINGS / 2));
+        }
     }
 
     /// Whether the directory is a copy with which no server has joined an ensemble yet.

@@ -132,7 +132,24 @@ impl Server {
     pub(crate) fn start_with(
         disk: &Arc<dyn Disk>,
         settings: Settings,
+        applied: ZxidLoader,
+    ) -> Result<Self, StoreError> {
+        Self::open(disk, settings, applied, false)
+    }
+
+    /// The start that `roo recover` performs.
+    pub(crate) fn force(
+        disk: &Arc<dyn Disk>,
+        member: Option<ServerId>,
+    ) -> Result<Self, StoreError> {
+        Self::open(disk, settings(member), ZxidLoader::default(), true)
+    }
+
+    fn open(
+        disk: &Arc<dyn Disk>,
+        settings: Settings,
         mut applied: ZxidLoader,
+        is_forced: bool,
     ) -> Result<Self, StoreError> {
         let root = Path::new(ROOT);
         let dir = DataDir::open(disk.as_ref(), root, root, true)?;
@@ -140,7 +157,7 @@ impl Server {
             member: settings.member,
             random: [1, 2],
             now: settings.now,
-            is_forced: dir.has_force_mark(disk.as_ref())?,
+            is_forced,
         };
         let plan = StartPlan::read(disk.as_ref(), &dir, inputs)?;
         let (store, opened) = recovery::open(disk, &dir, &settings, plan, &mut applied)?;

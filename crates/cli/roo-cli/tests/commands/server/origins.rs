@@ -12,7 +12,7 @@ use roo_testkit::wait::await_true;
 use super::data_directory::{assert_has, create};
 use super::slow_disk::prepare;
 use crate::support::file_names;
-use crate::support::process::{Server, configure, signal};
+use crate::support::process::{Server, configure, roo, signal};
 
 /// The lines of three servers with free ports.
 pub(crate) fn list() -> String {
@@ -222,23 +222,15 @@ fn rejoin_an_earlier_leader(list: &str) {
         client.create(path, b"").unwrap();
         client.close().unwrap();
     };
-    let start = |name: &str| {
-        let servers = ["2", "3"].map(|id| Server::of(&dir.path().join(name).join(id)));
-        servers.iter().for_each(serves);
-        servers
-    };
+    let start = |name: &str| ["2", "3"].map(|id| Server::of(&dir.path().join(name).join(id)));
     let others = new_ensemble(&dir.path().join("later"), list);
     write(&others[0], "/a");
     drop(others.map(Server::stop));
     let mut copy = Command::new("cp");
     copy.args(["-a", "later", "earlier"]).current_dir(&dir);
     output_of(&mut copy).unwrap();
-    for id in ["2", "3"] {
-        // Copies don't start without the third voter, unless an operator insists.
-        let data = dir.path().join("earlier").join(id).join("data");
-        fs::write(data.join(roo_store::data_dir::FORCE_FILE), "").unwrap();
-    }
     let others = start("later");
+    others.iter().for_each(serves);
     write(&others[0], "/b");
     prepare(&one, 1, list);
     let server = Server::of(&one);
@@ -250,6 +242,9 @@ fn rejoin_an_earlier_leader(list: &str) {
         prepare(&dir.path().join(format!("earlier/{id}")), id, list);
     }
     let _others = start("earlier");
+    // Copies don't start without the third voter, unless an operator insists.
+    let config = dir.path().join("earlier/2/zoo.cfg");
+    output_of(roo().args(["recover", "--accept-data-loss"]).arg(config)).unwrap();
     let server = Server::of(&one);
     serves(&server);
     assert!(has(&server, "/a") && !has(&server, "/b"));

@@ -4,7 +4,6 @@ use std::path::Path;
 use roo_proto::ids::WallTime;
 
 use super::*;
-use crate::data_dir::FORCE_FILE;
 use crate::disk::SECTOR;
 use crate::disk::layer::Operation;
 use crate::encryption::tests::disks;
@@ -37,8 +36,8 @@ fn remove(disk: &SimDisk, name: &str) {
     small_file::remove(disk, &path(name)).unwrap();
 }
 
-fn force(disk: &SimDisk) {
-    small_file::replace(disk, &Path::new(ROOT).join(FORCE_FILE), b"").unwrap();
+fn force(disk: &SimDisk, member: Option<ServerId>) {
+    Server::force(&shared(disk), member).unwrap();
 }
 
 /// Gives a recovering member the records that it lacks, and checks that it's intact afterwards.
@@ -89,7 +88,7 @@ fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
     let error = Server::start(&shared(&disk), STANDALONE).err().unwrap();
     assert!(error.to_string().contains("`roo recover`"), "{error}");
     assert_eq!(disk.files(), before);
-    force(&disk);
+    force(&disk, STANDALONE);
     assert_eq!(Server::on(&disk, STANDALONE).store.last(), left);
     assert_eq!(Server::on(&disk, STANDALONE).opened.recovery_reasons, []);
 }
@@ -170,7 +169,7 @@ fn without_roo_state_a_history_of_several_epochs_is_kept_but_needs_a_snapshot() 
             (Some(Cause::Unverified), whole_history())
         );
     }
-    force(&disk);
+    force(&disk, MEMBER);
     let server = Server::on(&disk, MEMBER);
     assert_eq!((server.cause(), server.history), (None, whole_history()));
 }
@@ -464,9 +463,9 @@ fn a_crash_at_any_step_of_a_salvage_leaves_the_member_recovering() {
 fn a_crash_at_any_step_of_a_forced_start_loses_no_more_than_the_damage() {
     let disk = disk_of(STANDALONE);
     edit(&disk, "log.200000001", |bytes| bytes[50 + 3 * RECORD] ^= 1);
-    force(&disk);
-    let work = |disk: &_, (): &mut ()| Server::start(disk, STANDALONE).map(|_| ());
+    let work = |disk: &_, (): &mut ()| Server::force(disk, STANDALONE).map(|_| ());
     crash_at_every_step(&disk, work, |disk, (), _| {
+        force(disk, STANDALONE);
         assert_eq!(Server::on(disk, STANDALONE).store.last(), Zxid::new(2, 3));
     });
 }
@@ -686,13 +685,13 @@ fn a_member_keeps_what_another_program_has_added_but_is_recovering() {
 }
 
 #[test]
-fn the_force_mark_ends_a_recovery_and_is_valid_once() {
+fn a_forced_start_ends_a_recovery_and_is_valid_once() {
     let disk = disk_of(MEMBER);
     remove(&disk, "log.200000006");
     assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Damage));
     // Its data is incomplete for a standalone server, too.
     assert!(Server::start(&shared(&disk), STANDALONE).is_err());
-    force(&disk);
+    force(&disk, MEMBER);
     for _ in 0..2 {
         let server = Server::on(&disk, MEMBER);
         assert_eq!((server.cause(), server.opened.is_forced), (None, true));
@@ -702,6 +701,19 @@ fn the_force_mark_ends_a_recovery_and_is_valid_once() {
     assert!(!Server::on(&disk, MEMBER).opened.is_forced);
     remove(&disk, "log.200000001");
     assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Damage));
+}
+
+#[test]
+fn a_forced_recovery_survives_a_restart_but_not_new_damage() {
+    let disk = disk_of(MEMBER);
+    remove(&disk, "log.200000006");
+    Server::on(&disk, MEMBER)
+        .store
+        .force_recovery(WallTime(1))
+        .unwrap();
+    assert!(Server::on(&disk, MEMBER).opened.is_forced);
+    remove(&disk, "log.200000001");
+    assert!(!Server::on(&disk, MEMBER).opened.is_forced);
 }
 
 #[test]

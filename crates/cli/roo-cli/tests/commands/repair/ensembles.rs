@@ -1,0 +1,138 @@
+//! One `roo recover` for a whole ensemble, and `roo recover --rejoin`.
+
+use std::io::Write as _;
+
+use super::*;
+use crate::support::process::terminal;
+use crate::support::{copy, file_names};
+
+const SERVES: &str = "The ensemble serves again.";
+
+/// Lets all `N` servers store some writes, and stops them.
+fn used<const N: usize>(lines: &str) -> Servers<N> {
+    let all = Servers::with(lines);
+    let running = all.start_all();
+    write(all.address(1), "a");
+    for id in 1..=N {
+        assert_eq!(count(all.address(id)), WRITES);
+    }
+    drop(running.map(Server::stop));
+    all
+}
+
+/// The ids in `/zookeeper/config`.
+fn members<const N: usize>(all: &Servers<N>, through: usize) -> Vec<usize> {
+    let (address, words) = (
+        all.address(through).to_string(),
+        ["get", "/zookeeper/config"],
+    );
+    let config = Output::of(&mut command(&address, all.dir.path(), &words)).out;
+    (1..=N)
+        .filter(|id| config.contains(&format!("server.{id}=")))
+        .collect()
+}
+
+#[test]
+fn two_new_servers_start_if_the_operator_says_yes_and_the_third_joins_later() {
+    let three = ThreeServers::new();
+    let _two = [1, 2].map(|id| three.start(id));
+    for (answer, code) in [("no", 6), ("yes", 0)] {
+        let (mut keyboard, tty) = terminal();
+        writeln!(keyboard, "{answer}").unwrap();
+        let mut command = with_config("recover", &three.home(1));
+        command.stdin(tty.try_clone().unwrap()).stdout(tty);
+        assert_eq!(command.status().unwrap().code(), Some(code));
+    }
+    write(three.address(1), "a");
+    let _third = three.start(3);
+    three.await_status("3 of 3 voters are in sync");
+}
+
+#[test]
+fn moved_directories_serve_after_one_command_while_a_voter_is_down() {
+    for moved in [&[2][..], &[1, 2]] {
+        let three = used::<3>("");
+        for id in moved {
+            let [data, old] = ["data", "old"].map(|name| three.home(*id).join(name));
+            fs::rename(&data, &old).unwrap();
+            copy(&old, &data);
+        }
+        let _two = [1, 2].map(|id| three.start(id));
+        recover(&three.home(1), ACCEPT).assert_all(0, &["its directory is a copy", SERVES]);
+        assert_eq!(count(three.address(2)), WRITES);
+        assert_eq!(members(&three, 2), [1, 2, 3]);
+    }
+}
+
+/// Only `survivors` are left, which are the first servers. In the end, the others return after all.
+fn survive<const N: usize>(survivors: &[usize], lines: &str) {
+    let all = used::<N>(lines);
+    let start = || Vec::from_iter(survivors.iter().map(|id| all.start(*id)));
+    let running = start();
+    all.await_status("run `roo recover zoo.cfg`");
+    recover(&all.home(1), ACCEPT).assert_all(0, &["Voters:", "Danger:", SERVES]);
+    write(all.address(1), "b");
+    for server in running {
+        server.stop();
+    }
+    let mut running = start();
+    let epoch = write(all.address(1), "c") >> 32;
+    for id in survivors.len() + 1..=N {
+        running.push(all.start(id));
+        assert_eq!(count(all.address(id)), 3 * WRITES);
+    }
+    assert_eq!(write(all.address(1), "d") >> 32, epoch);
+    assert_eq!(members(&all, 1), survivors);
+}
+
+/// Keeps a busy machine from causing elections.
+const PATIENT: &str = "peer.heartbeatTimeoutMs=30000\n";
+
+#[test]
+fn survivors_become_the_voters_with_static_lists() {
+    survive::<3>(&[1], PATIENT);
+    survive::<5>(&[1, 2], PATIENT);
+}
+
+#[test]
+fn survivors_become_the_voters_with_reconfig_enabled() {
+    let lines = format!("{PATIENT}reconfigEnabled=true\n");
+    survive::<3>(&[1], &lines);
+    survive::<5>(&[1, 2], &lines);
+}
+
+#[test]
+fn a_server_that_rejoins_keeps_its_old_files_and_copies_the_data() {
+    let three = used::<3>("");
+    let home = three.home(2);
+    let logs = |dir: &Path| {
+        file_names(dir)
+            .iter()
+            .filter(|it| it.starts_with("log."))
+            .count()
+    };
+    let before = logs(&home.join("data/version-2"));
+    let output = recover(&home, &["--rejoin", "--json"]);
+    let result: Value = serde_json::from_str(&output.assert_code(0).out).unwrap();
+    assert!(file_names(&home.join("data/version-2")).is_empty());
+    let _all = three.start_all();
+    assert_eq!(count(three.address(2)), WRITES);
+    assert_eq!(three.metric(2, "roo_damage_findings"), "0");
+    assert_eq!(
+        logs(Path::new(result["old_files"][0].as_str().unwrap())),
+        before
+    );
+    recover(&home, &["--rejoin"]).refused(1, "stop it before --rejoin");
+}
+
+#[test]
+fn a_member_becomes_standalone_only_if_the_operator_accepts_that() {
+    let three = used::<3>("");
+    let home = three.home(1);
+    configure(&home, "");
+    Output::of(&mut with_config("server", &home)).refused(3, "roo recover");
+    recover(&home, &[]).assert_all(6, &["leaves its ensemble"]);
+    recover(&home, ACCEPT).assert_all(0, &["Start the server now"]);
+    let server = Server::of(&home);
+    assert_eq!(count(server.address), WRITES);
+}

@@ -1,0 +1,54 @@
+//! Turns a member's data directory into that of a new server, for `roo recover --rejoin`.
+
+use std::path::{Path, PathBuf};
+
+use crate::data_dir::DataDir;
+use crate::disk::Disk;
+use crate::error::{IoContext, StoreError};
+use crate::history_replacement::{move_logs, move_snapshots};
+use crate::replaced_files::{Reason, ReplacedFiles};
+use crate::{ensemble_file, meta, metadata_file, small_file};
+
+/// Moves the data to `version-2.retired-DATE`, and forgets the history and the ensemble to which it
+/// belonged. `myid` and the secrets stay. Returns the new directories.
+///
+/// # Errors
+/// If a disk operation fails. The call can then be repeated.
+pub fn retire(disk: &dyn Disk, dir: &DataDir, date: &str) -> Result<Vec<PathBuf>, StoreError> {
+    // With this file, the emptied server would vote as if it had lost nothing.
+    dir.remove_initialize(disk)?;
+    let mut kept = ReplacedFiles::new(disk, dir, Reason::Retired, date)?;
+    // Safety of order: while `roo.state` is there, a start notices that the history is incomplete.
+    move_snapshots(disk, dir, |_| true, &mut kept)?;
+    move_logs(disk, dir, |_| true, &mut kept)?;
+    for (from, to) in [
+        (&dir.snapshots, &mut kept.snapshots),
+        (&dir.logs, &mut kept.logs),
+    ] {
+        for file in disk
+            .list(from)
+            .at("list", from)?
+            .iter()
+            .filter(|it| !it.is_dir)
+        {
+            to.move_in(disk, from, &from.join(&file.name))?;
+        }
+    }
+    meta::legacy::remove(disk, dir)?;
+    small_file::remove(
+        disk,
+        &metadata_file::staged_path(&dir.root().join(meta::NAME)),
+    )?;
+    for name in [
+        ensemble_file::FALLBACK_FILE,
+        ensemble_file::FALLBACK_NEXT_FILE,
+        meta::NAME,
+    ] {
+        small_file::remove(disk, &dir.root().join(name))?;
+    }
+    Ok(kept
+        .created_dirs()
+        .into_iter()
+        .map(Path::to_path_buf)
+        .collect())
+}
