@@ -7,13 +7,13 @@ use std::process::Command;
 use roo_store::disk::OsDisk;
 use roo_store::meta;
 use roo_testkit::cluster::{Cluster, Member};
-use roo_testkit::servers::{metric_of, output_of, roo_binary};
+use roo_testkit::servers::{metric_of, output_of};
 use roo_testkit::session::Session;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{Wait, await_true, await_value};
 
 use super::data_directory::assert_has;
-use crate::support::process::{cluster, configure};
+use crate::support::process::{self, cluster, configure};
 use crate::support::{Output, command, file_names};
 
 const SNAPSHOTS: &[&str] = &["forceSnapshotSync=true"];
@@ -93,7 +93,7 @@ fn await_loss(cluster: &Cluster) {
             |it| it.code == Some(6) && it.out.contains("keeps them in version-2.lost-"),
         );
     }
-    let mut list = Command::new(roo_binary());
+    let mut list = process::roo();
     list.args(["log", "lost", "--data-dir"])
         .arg(cluster[0].data_dir());
     let lost = Output::of(&mut list).out;
