@@ -116,6 +116,9 @@ struct ClusterIds {
     others: BTreeMap<ServerId, Option<ClusterId>>,
     /// The leader to which this server last connected.
     leader: Option<ServerId>,
+    /// The first id that `leader` has reported since then. A later one may come from an emptied
+    /// directory, while this server still works through the old link's packets.
+    leader_id: Option<ClusterId>,
 }
 
 impl ClusterIds {
@@ -135,6 +138,7 @@ impl ClusterIdTracker {
                 own,
                 others: BTreeMap::new(),
                 leader: None,
+                leader_id: None,
             }),
             file,
             listener: OnceLock::new(),
@@ -202,6 +206,9 @@ impl ClusterIdTracker {
     ) -> Result<Option<roo_zab::Event>, FatalError> {
         let mut ids = self.ids.lock();
         ids.others.insert(peer, peer_id);
+        if ids.leader == Some(peer) {
+            ids.leader_id = ids.leader_id.or(peer_id);
+        }
         match majority_id(&ids.others, ensemble) {
             Some(theirs) if ids.own.is_settled && theirs != ids.own.id => {
                 Err(self.other_history_error(&format!(
@@ -216,7 +223,8 @@ impl ClusterIdTracker {
     /// Notes which leader this server contacts. Call it before the effect is executed.
     pub fn on_link_effect(&self, effect: &LinkEffect) {
         if let LinkEffect::Open { to, .. } = *effect {
-            self.ids.lock().leader = Some(to);
+            let mut ids = self.ids.lock();
+            (ids.leader, ids.leader_id) = (Some(to), None);
         }
     }
 
@@ -251,10 +259,9 @@ impl ClusterIdTracker {
     /// must follow before this server confirms the epoch.
     pub(crate) fn adopt_leader_id(&self) {
         let mut ids = self.ids.lock();
-        let theirs = ids.leader.and_then(|leader| ids.others.get(&leader));
         // An Apache leader has no cluster id, so keep this server's. It's no longer original,
         // because the leader's history may predate it.
-        let theirs = theirs.copied().flatten().unwrap_or(ClusterId {
+        let theirs = ids.leader_id.unwrap_or(ClusterId {
             is_original: false,
             ..ids.own
         });
@@ -266,8 +273,7 @@ impl ClusterIdTracker {
     /// Whether this server's cluster id is settled, and the last contacted leader has another one.
     pub(crate) fn has_foreign_leader(&self) -> bool {
         let ids = self.ids.lock();
-        let theirs = ids.leader.and_then(|leader| *ids.others.get(&leader)?);
-        ids.own.is_settled && theirs.is_some_and(|it| it.id != ids.own.id)
+        ids.own.is_settled && ids.leader_id.is_some_and(|it| it.id != ids.own.id)
     }
 
     /// Marks the cluster id as settled (final) if that is safe. Returns whether
