@@ -256,8 +256,9 @@ impl LoadedNode {
             config.data_dir.clone(),
         ));
         if store.is_empty_member() && tree.is_untouched {
+            // With a new id after a forced recovery, the servers that return would refuse this one.
             cluster_id.start_empty(
-                store.health().recovering.is_some(),
+                store.health().recovering.is_some() || self.opened.is_forced,
                 environment.empty_cluster_id,
             );
         }
