@@ -189,10 +189,10 @@ impl PeerLinks {
         self.shared.elections.notify(to, notification);
     }
 
-    /// Stops repeating votes that were cast in an ensemble older than `version`. A peer that is
-    /// restored from that time would conclude that the ensemble hasn't changed, and could lead alone.
-    pub fn forget_votes_before(&self, version: i64) {
-        self.shared.elections.forget_votes_before(version);
+    /// Stops repeating the votes of a finished election. A peer that starts later would conclude
+    /// that this server has no leader and knows no later ensemble, and could lead alone.
+    pub fn forget_votes(&self) {
+        self.shared.elections.forget_votes();
     }
 
     /// Checks that a peer can still be reached: [`crate::PeerEvent::Reachable`] follows as soon as

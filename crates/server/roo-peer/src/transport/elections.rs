@@ -70,12 +70,10 @@ impl Elections {
         }
     }
 
-    pub(crate) fn forget_votes_before(&self, version: i64) {
-        let is_outdated =
-            |it: &mut Notification| it.state == PeerState::Looking && it.ensemble.version < version;
+    pub(crate) fn forget_votes(&self) {
         for member in self.members.lock().values() {
             member.newest.send_if_modified(|newest| {
-                newest.take_if(is_outdated);
+                newest.take_if(|it| it.state == PeerState::Looking);
                 // The open streams have nothing new to send.
                 false
             });
@@ -203,7 +201,7 @@ mod tests {
     use crate::tests::looking;
 
     #[test]
-    fn a_new_stream_gets_no_vote_from_an_earlier_ensemble() {
+    fn a_new_stream_gets_no_vote_from_a_finished_election() {
         let (elections, peer) = (Elections::default(), ServerId(1));
         let member = Arc::new(MemberDialler {
             newest: watch::Sender::default(),
@@ -214,9 +212,8 @@ mod tests {
         });
         elections.members.lock().insert(peer, Arc::clone(&member));
         elections.notify(peer, looking(1));
-        elections.forget_votes_before(0);
         assert!(member.newest.borrow().is_some());
-        elections.forget_votes_before(1);
+        elections.forget_votes();
         assert!(member.newest.borrow().is_none());
     }
 }

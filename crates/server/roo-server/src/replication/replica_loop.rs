@@ -25,6 +25,7 @@ use roo_state::state::State;
 use roo_telemetry::stats::Tally;
 use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_zab::effect::{FileEffect, HistoryJob, LinkEffect};
+use roo_zab::event::EpochKind;
 use roo_zab::message::{LinkId, Message};
 
 use crate::replication::dispatcher::Dispatcher;
@@ -435,9 +436,17 @@ impl ReplicaLoop {
         if let Some(zab) = self.replica.zab() {
             self.shared.ensemble.cluster_id.on_file_effect(effect, zab);
         }
+        if let Some(peers) = &self.peers
+            && let FileEffect::Activate { .. }
+            | FileEffect::PersistEpoch {
+                which: EpochKind::Current,
+                ..
+            } = effect
+        {
+            peers.links.forget_votes();
+        }
         if let FileEffect::Activate { ensemble } = effect {
             if let Some(peers) = &self.peers {
-                peers.links.forget_votes_before(ensemble.version);
                 peers.connect(ensemble);
             }
             let me = self.shared.config.lock().ensemble.as_ref().map(|it| it.me);
