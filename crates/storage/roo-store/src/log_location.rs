@@ -16,8 +16,8 @@ use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, list_snapshots};
 use crate::log::reader::last_zxid;
 use crate::meta::{self, Meta, legacy};
-use crate::metadata_file::{self, FORMAT, Fields};
-use crate::small_file;
+use crate::metadata_file::{self, FORMAT, Fields, staged_path};
+use crate::{small_file, state_file};
 
 /// The name of the file in a separate log directory.
 pub const PAIR_FILE: &str = "roo.pair";
@@ -217,7 +217,9 @@ pub fn require_apaches_logs(
         opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     };
     let files = data_dir.join(VERSION_DIR);
-    let is_ours = !is_missing(data_dir.join(LOCK_FILE)) || !is_missing(data_dir.join(meta::NAME));
+    let metadata = [data_dir.join(meta::NAME), files.join(state_file::NAME)];
+    let own_files = metadata.into_iter().flat_map(|it| [staged_path(&it), it]);
+    let is_ours = !own_files.chain([data_dir.join(LOCK_FILE)]).all(is_missing);
     if is_ours || is_missing(files.join(EpochFile::Current.name())) {
         return Ok(());
     }
