@@ -76,6 +76,8 @@ tests:
         values: '0x4 1 2x3 3x10'
       - series: 'roo_disk_failing{instance="zk1"}'
         values: '0x9 1x10'
+      - series: 'roo_rival_leaders{instance="zk1"}'
+        values: 0x10 1x10
       - series: 'roo_lost_commits{instance="zk1"}'
         values: '0x20'
       - series: 'roo_lost_commits{instance="zk2"}'
@@ -119,6 +121,15 @@ tests:
             exp_annotations:
               summary: The server zk2 had acknowledged writes that its leader lacks.
               runbook: operations/alerts.html#rookeeperwriteslost
+      - alertname: RooKeeperTwoLeaders
+        eval_time: 5m
+      - alertname: RooKeeperTwoLeaders
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: zk1}
+            exp_annotations:
+              summary: The server zk1 leads, but so does another one.
+              runbook: operations/alerts.html#rookeepertwoleaders
 
   # Two ensembles don't cover for each other.
   - interval: 1m

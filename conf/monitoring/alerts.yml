@@ -91,6 +91,14 @@ groups:
           summary: The server {{ $labels.instance }} keeps finding damage, so its disk is failing.
           runbook: operations/alerts.html#rookeeperdiskfailing
 
+      - alert: RooKeeperTwoLeaders
+        expr: roo_rival_leaders > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The server {{ $labels.instance }} leads, but so does another one.
+          runbook: operations/alerts.html#rookeepertwoleaders
+
       - alert: RooKeeperWritesLost
         expr: roo_lost_commits > 0
         labels:

@@ -211,6 +211,8 @@ pub struct EnsembleStatus {
     pub waiting: Option<Waiting>,
     /// Where the current timeline began, if the server still remembers that.
     pub timeline: Option<Timeline>,
+    /// On the leader: other servers that lead, too.
+    pub rival_leaders: Vec<i64>,
 }
 
 /// The start of a timeline; see [`roo_proto::lineage::Branch`].

@@ -20,6 +20,7 @@ mod fetch;
 mod heartbeats;
 mod learner_link;
 pub(crate) mod member_changes;
+pub(crate) mod rivals;
 mod synchronisation;
 mod transfer;
 
@@ -38,6 +39,7 @@ use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
 use learner_link::{LearnerLink, LearnerStep, LogProgress};
+use rivals::Rivals;
 use transfer::{DiskLag, Transfer};
 
 /// The shortest time that a candidate keeps waiting after too many voters have chosen another
@@ -119,6 +121,7 @@ pub(crate) struct Leader {
     /// The latest attempt to transfer the leadership, which may have timed out.
     transfer: Option<Transfer>,
     disk_lag: DiskLag,
+    rivals: Rivals,
 }
 
 impl Leader {
@@ -143,6 +146,7 @@ impl Leader {
             history_epoch: server.log.current_epoch,
             transfer: None,
             disk_lag: DiskLag::default(),
+            rivals: Rivals::new(server),
         };
         leader.try_choose_epoch(server, effects);
         leader

@@ -116,6 +116,8 @@ pub struct Status {
     /// During an election: the other voters that are recovering, each with the highest position
     /// that it's known to have reached.
     pub recovering_voters: Vec<(ServerId, Position)>,
+    /// On the leader: other servers that have also been leading for longer than `syncLimit`.
+    pub rival_leaders: Vec<ServerId>,
     /// The last zxid in the log.
     pub last_proposed: Zxid,
     /// The last zxid known to be committed.

@@ -25,6 +25,7 @@ use crate::election::{Election, ElectionResult};
 use crate::event::{EpochKind, Event};
 use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::leader::Leader;
+use crate::leader::rivals::is_announcement;
 use crate::learner::{Learner, LearnerStage};
 use crate::membership::Membership;
 use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerKind, PeerState, Vote};
@@ -385,6 +386,12 @@ impl Zab {
         if from == self.server.me() {
             return NextRole::Stay;
         }
+        if is_announcement(&notification) {
+            if let RoleState::Leading(leader) = &mut self.role_state {
+                leader.on_announcement(from, self.server.now);
+            }
+            return NextRole::Stay;
+        }
         let membership = &mut self.server.membership;
         membership.learn_own_addresses(from, &notification.ensemble);
         if membership.is_voter(from) {
@@ -564,7 +571,13 @@ impl Zab {
                 self.on_elected(elected, effects);
                 NextRole::Stay
             }
-            RoleState::Leading(leader) => leader.on_deadline(&mut self.server, effects),
+            RoleState::Leading(leader) => {
+                let next = leader.on_deadline(&mut self.server, effects);
+                if next == NextRole::Stay {
+                    leader.announce(&self.server, effects);
+                }
+                next
+            }
             RoleState::Learning(learner) => {
                 let next = learner.on_deadline(&mut self.server, effects);
                 if next == NextRole::Stay {

@@ -163,6 +163,10 @@ export default {
   'clients were told that these writes had succeeded': '客户端已被告知这些写入成功',
   'list them with `roo log lost`, recover them with `roo restore`, and then move that directory away':
     '用 `roo log lost` 列出这些写入，用 `roo restore` 恢复，然后移走该目录',
+  '{servers} leads, but so does server {id}': '{servers} 是 Leader，但服务器 {id} 也是',
+  "each side accepts writes that the other doesn't see": '双方各自接受写入，彼此看不到',
+  'stop the servers of one side, list the current servers in their zoo.cfg, and run `roo recover zoo.cfg --rejoin` on each':
+    '停止其中一方的服务器，在其 zoo.cfg 中列出当前的服务器，然后在每台上运行 `roo recover zoo.cfg --rejoin`',
   '{servers} leads with data that began independently of the data on server {id}':
     '{servers} 作为 Leader 所用的数据与服务器 {id} 上的数据来源不同',
   "clients don't see the writes that the other server has": '客户端看不到另一台服务器上的写入',

@@ -51,6 +51,7 @@ pub enum Rule {
     ForcedRecovery,
     FailingDisk,
     LostCommits,
+    RivalLeader,
     OtherHistory,
     NewTimeline,
     ApacheMembers,
@@ -110,6 +111,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::ForcedRecovery, Check::Server(damage::forced_recovery)),
     (Rule::FailingDisk, Check::Server(damage::failing_disk)),
     (Rule::LostCommits, Check::Server(damage::lost_commits)),
+    (Rule::RivalLeader, Check::Server(timelines::rival_leader)),
     (Rule::OtherHistory, Check::Peer(timelines::other_history)),
     (Rule::NewTimeline, Check::Ensemble(timelines::new_timeline)),
     (

@@ -297,3 +297,45 @@ fn a_leader_that_is_deserted_lets_the_others_finish_their_round() {
     assert_eq!(handle(400, Event::DeadlineReached), 1);
     assert_eq!(handle(401, Event::DeadlineReached), 2);
 }
+
+#[test]
+fn two_leaders_report_each_other_although_only_one_knows_the_other() {
+    let mut world = World::new(config(NO_VOTE));
+    let (alone, other) = (ServerId(1), ServerId(3));
+    world.cut = [2, 3].map(|id| (alone, ServerId(id))).into();
+    for (id, voters) in [(1, &[1][..]), (2, &[1, 2, 3]), (3, &[1, 2, 3])] {
+        // With different epochs, the harness allows two leaders.
+        let version = Zxid::new(if id == 1 { 5 } else { 0 }, 0);
+        world.add(ServerId(id), &ensemble(version.0, voters, &[]));
+        world.start(ServerId(id));
+    }
+    let timeout_ms = world.config.sync_timeout_ms();
+    world.advance(timeout_ms);
+    world.cut.clear();
+    world.handle(
+        other,
+        Event::Reachable {
+            peer: alone,
+            connect_ms: 0,
+        },
+    );
+    world.advance(2 * timeout_ms);
+    assert_eq!(world.zab(alone).status().rival_leaders, [other]);
+    assert_eq!(world.zab(other).status().rival_leaders, [alone]);
+    world.crash(alone, 0);
+    world.advance(timeout_ms);
+    assert_eq!(world.zab(other).status().rival_leaders, []);
+}
+
+#[test]
+fn a_late_claim_from_a_former_leader_is_no_rival() {
+    let (mut world, [leader, former, _]) = World::after_first_write(config(NO_VOTE), 100);
+    for _ in 0..2 {
+        world.handle(
+            leader,
+            notified(former.0, PeerState::Leading, 1, NO_VOTE.0, 1),
+        );
+        assert_eq!(world.zab(leader).status().rival_leaders, []);
+        world.advance(2 * world.config.sync_timeout_ms());
+    }
+}

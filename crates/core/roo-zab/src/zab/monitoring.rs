@@ -29,6 +29,7 @@ impl Zab {
             missing_voters: Vec::new(),
             awaited_listed_voters: Vec::new(),
             recovering_voters: Vec::new(),
+            rival_leaders: Vec::new(),
             last_proposed: log.last(),
             committed: log.committed,
             durable: log.durable,
@@ -48,6 +49,7 @@ impl Zab {
                 status.leader = Some(self.server.me());
                 status.epoch = leader.epoch.max(log.current_epoch);
                 status.transferring = leader.is_transferring(&self.server);
+                status.rival_leaders = leader.rivals(&self.server);
                 status.links = leader.links(&self.server).collect();
                 for link in &status.links {
                     match (link.synced, link.observer) {

@@ -32,9 +32,11 @@ pub(crate) fn start(
 fn run(admin: &Admin, stop: &Receiver<()>) {
     let mut leaderless_warning = LeaderlessWarning::default();
     let stall_warning = LogLimiter::default();
+    let rival_error = LogLimiter::default();
     loop {
         warn_of_stalled_disk(&admin.shared, &stall_warning);
         leaderless_warning.check(admin);
+        log_rival_leader(admin, &rival_error);
         settle_cluster_id(admin);
         if let Some(console) = admin.shared.console() {
             console.tick();
@@ -53,6 +55,20 @@ fn warn_of_stalled_disk(shared: &Shared, limiter: &LogLimiter) {
             ms = age.as_millis(),
             "the disk is stalled: this server can't log any writes until it responds; check \
                  the disk, for example with dmesg and iostat"
+        );
+    }
+}
+
+fn log_rival_leader(admin: &Admin, limiter: &LogLimiter) {
+    if admin.shared.ensemble.is_member
+        && limiter.is_due(admin.shared.clock.now())
+        && let Some(zab) = admin.metrics.zab()
+        && let Some(rival) = zab.rival_leaders.first()
+    {
+        tracing::error!(
+            "this server leads, but so does server {}, and neither side sees the other's writes: \
+             `roo status` says what to do",
+            rival.0
         );
     }
 }

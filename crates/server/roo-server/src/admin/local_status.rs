@@ -197,6 +197,7 @@ fn with_zab(status: EnsembleStatus, zab: &Status) -> EnsembleStatus {
                 after: Some(start.predecessor),
             })
         }),
+        rival_leaders: zab.rival_leaders.iter().map(|id| id.0).collect(),
         voters: Some(zab.quorum_size as u64),
         ..status
     }

@@ -44,6 +44,20 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..ONE_VOTER
     },
     Scenario {
+        name: "initialize-cut-off",
+        description: "the same while the old one is cut off, and keeps serving",
+        script: initialize_cut_off,
+        is_in_apache: false,
+        ..ONE_VOTER
+    },
+    Scenario {
+        name: "majority-cut-off",
+        description: "`roo recover` removes a majority that is only cut off",
+        script: majority_cut_off,
+        is_in_apache: false,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
         name: "majority-lost",
         description: "three of five servers are gone for good, and one of the others is behind",
         script: majority_lost,
@@ -112,6 +126,43 @@ fn initialize_apart(trial: &mut Trial) -> Result<()> {
         trial.outcome.lost_writes += NODES.saturating_sub(count_in_files(trial, id, prefix)?);
     }
     Ok(())
+}
+
+fn initialize_cut_off(trial: &mut Trial) -> Result<()> {
+    write_nodes(trial)?;
+    trial.cluster.network.drop_between(&[1], &[2, 3])?;
+    initialize_two(trial)?;
+    check_both_sides_alert(trial)
+}
+
+fn majority_cut_off(trial: &mut Trial) -> Result<()> {
+    write_and_kill(trial)?;
+    trial.cluster.network.drop_between(&[1], &[2, 3])?;
+    start(trial, ALL)?;
+    recover_if_waiting(trial, &[1])?;
+    check_both_sides_alert(trial)
+}
+
+/// Ends a partition in which server 1 and the other two have a leader each, and follows the advice.
+fn check_both_sides_alert(trial: &mut Trial) -> Result<()> {
+    create_nodes(trial, 2, "new-")?;
+    trial.cluster.network.heal()?;
+    check_alert(trial, 1);
+    check_alert(trial, 2);
+    trial.note("both leaders raise an alert");
+    stop(trial, &[2, 3])?;
+    for id in [2, 3] {
+        let config = trial.cluster.member(id).config_file();
+        run_roo(
+            trial,
+            id,
+            "recover",
+            &[&config.to_string_lossy(), "--rejoin"],
+        )?;
+    }
+    start(trial, &[2, 3])?;
+    trial.outcome.lost_writes += NODES.saturating_sub(count_in_files(trial, 2, "new-")?);
+    ALL.iter().try_for_each(|id| check_catches_up(trial, *id))
 }
 
 /// The command runs on the server that is behind. No zoo.cfg is changed.

@@ -226,15 +226,19 @@ pub(super) fn recover_if_waiting(trial: &mut Trial, ids: &[u8]) -> Result<bool> 
 
 /// Requires that `roo status`, given only this server, soon reports writes that aren't served.
 pub(super) fn check_alert(trial: &mut Trial, id: u8) {
-    let is_alert =
-        |text: &str| text.contains("the ensemble has lost") || text.contains("began independently");
+    let alerts = [
+        "the ensemble has lost",
+        "began independently",
+        "leads, but so does",
+    ];
+    let is_alert = |text: &str| alerts.iter().any(|it| text.contains(it));
     if trial.is_ours() {
         let alerts = || {
             trial
                 .status(&[id], &[])
                 .map(|(is_healthy, it)| !is_healthy && is_alert(&it))
         };
-        let waited = Wait::at_most(ELECTION_TIMEOUT)
+        let waited = Wait::at_most(MAX_PAUSE)
             .every_ms(500)
             .until("there is an alert", alerts);
         trial.require(waited.is_ok(), format!("server {id} raises no alert"));

@@ -7,6 +7,16 @@ use crate::health::View;
 use crate::health::finding::{Finding, error, note};
 use crate::status::{Peer, Product, Role};
 
+/// Finds a second leader, even if it isn't among the servers that were asked.
+pub(super) fn rival_leader(server: &Server<'_>) -> Option<Finding> {
+    let id = server.status.ensemble.as_ref()?.rival_leaders.first()?;
+    Some(error(
+        format!("server {} leads, but so does server {id}", server.name),
+        "each side accepts writes that the other doesn't see",
+        "stop the servers of one side, list the current servers in their zoo.cfg, and run `roo recover zoo.cfg --rejoin` on each",
+    ))
+}
+
 /// Finds a member with unrelated data that hasn't joined. One that has reports its lost writes itself.
 pub(super) fn other_history(server: &Server<'_>, peer: &Peer) -> Option<Finding> {
     let id = peer.id.filter(|_| peer.has_other_history)?;

@@ -465,6 +465,14 @@ const COMPUTED: &[Metric] = &[
         |sample| Some(u64::from(sample.health.is_failing(sample.shared.clock.wall())).into()),
     ),
     gauge(
+        "roo_rival_leaders",
+        "Other servers that lead at the same time as this one.",
+        |sample| {
+            let zab = sample.replica.zab.as_ref();
+            Some(zab.map_or(0, |it| it.rival_leaders.len()).into())
+        },
+    ),
+    gauge(
         "roo_lost_commits",
         "Directories in which this server keeps acknowledged writes that the ensemble has lost.",
         |sample| Some((sample.disk.lost_files.len() as u64).into()),
