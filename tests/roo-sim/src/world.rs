@@ -226,6 +226,9 @@ pub struct World {
     /// Whether emptied servers have begun a second history; see [`crate::lost_majority`]. The checkers
     /// that assume a single history are off then.
     pub has_two_histories: bool,
+    /// Whether a quorum has needed a voter with the file `initialize`. No server can then tell an
+    /// uncommitted end of its log from lost writes.
+    has_trusted_empty_voter: bool,
     /// Whether clients have stopped sending requests.
     pub is_quiet: bool,
     /// Whether the faults have gone beyond what the protocol promises to tolerate. That ends the run.
@@ -278,6 +281,7 @@ impl World {
             led: BTreeSet::new(),
             cluster_ids: BTreeMap::new(),
             has_two_histories: false,
+            has_trusted_empty_voter: false,
             is_quiet: false,
             is_beyond_model: false,
             users: Users::default(),

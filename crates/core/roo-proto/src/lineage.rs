@@ -38,6 +38,8 @@ pub struct EpochStart {
 pub enum Branch {
     /// The servers had no data.
     FirstStart,
+    /// The quorum needed an empty voter, which the file `initialize` had declared new.
+    EmptyVoter,
     /// No voter could prove that its files were complete, as after a restore from backups.
     Restore,
     /// An operator has run `roo recover`.
@@ -191,6 +193,7 @@ impl Branch {
     pub const fn name(self) -> &'static str {
         match self {
             Self::FirstStart => "first-start",
+            Self::EmptyVoter => "empty-voter",
             Self::Restore => "restore",
             Self::ForcedRecovery => "forced-recovery",
         }
@@ -199,7 +202,12 @@ impl Branch {
     /// The branch with this [`Self::name`].
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        let all = [Self::FirstStart, Self::Restore, Self::ForcedRecovery];
+        let all = [
+            Self::FirstStart,
+            Self::EmptyVoter,
+            Self::Restore,
+            Self::ForcedRecovery,
+        ];
         all.into_iter().find(|it| it.name() == name)
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, SessionId, Time, WallTime, Zxid};
+use roo_proto::lineage::Branch;
 use roo_proto::{op_code, txn};
 use roo_replica::LocalSessions;
 use roo_replica::event::{ConnId, Event as ReplicaEvent};
@@ -252,7 +253,9 @@ impl World {
             }
             Effect::Link(LinkEffect::Open { link, to }) => self.dial(server, link, to),
             Effect::Link(LinkEffect::Close { link, why }) => {
-                if let Err(what) = conduct::check(why)
+                if why == roo_zab::effect::CloseReason::LostCommits && !self.has_two_histories {
+                    self.on_lost_writes(server);
+                } else if let Err(what) = conduct::check(why)
                     && !self.has_two_histories
                 {
                     let id = self.servers[server].id.0;
@@ -297,6 +300,20 @@ impl World {
         }
     }
 
+    /// Ends a run with a single history in which a server reports lost writes.
+    pub(super) fn on_lost_writes(&mut self, server: usize) {
+        if self.has_trusted_empty_voter {
+            self.counts
+                .reach("alert after a quorum with an empty voter");
+            self.is_beyond_model = true;
+        } else {
+            self.break_rule(
+                "false alert",
+                format!("server {} reports lost writes", server + 1),
+            );
+        }
+    }
+
     fn queue_file_effect(&mut self, server: usize, effect: FileEffect) {
         let process = &mut self.servers[server];
         match effect {
@@ -305,11 +322,15 @@ impl World {
                 process.old_log.get_or_insert_with(|| process.log.clone());
                 process.log.retain(|entry| entry.zxid <= after);
             }
+            FileEffect::StageLineage(ref lineage) => {
+                let branch = lineage.last_branch().and_then(|it| it.branch);
+                self.has_trusted_empty_voter |=
+                    self.options.are_marked_new && branch == Some(Branch::EmptyVoter);
+            }
             FileEffect::ExpectSnapshot { ancestry, .. }
                 if ancestry.diverged_after().is_some() && !self.has_two_histories =>
             {
-                let what = format!("server {} reports lost writes: {ancestry:?}", server + 1);
-                return self.break_rule("false alert", what);
+                return self.on_lost_writes(server);
             }
             // Apache's server writes epochs on another thread. In one queue with the log, they
             // would hide this bug.

@@ -153,6 +153,13 @@ impl Leader {
 
     /// Adds the new epoch to the lineage, now that its initial history is complete.
     fn extend_lineage(&self, server: &mut Server, effects: &mut Vec<Effect>) {
+        // If a voter with `initialize` was emptied, an absent one may have the only copy of a commit.
+        let needs_empty_voter = self.history_epoch > 0
+            && !self.has_all_voters(server, has_promised)
+            && !server.membership.has_quorum(|id| {
+                (id == server.me() && server.log.current_epoch > 0)
+                    || self.has_learner(id, |it| has_promised(it) && it.current_epoch > 0)
+            });
         let mut lineage = server.log.lineage.clone();
         lineage.push(EpochStart {
             epoch: self.epoch,
@@ -161,7 +168,8 @@ impl Leader {
             // An empty candidate may have fetched a history since it chose the epoch.
             branch: self
                 .branch
-                .filter(|it| *it != Branch::FirstStart || self.history_epoch == 0),
+                .filter(|it| *it != Branch::FirstStart || self.history_epoch == 0)
+                .or(needs_empty_voter.then_some(Branch::EmptyVoter)),
         });
         server.log.continue_with(lineage, effects);
     }
@@ -264,8 +272,6 @@ impl Leader {
     /// Ends discovery if enough voters have promised, and none of them has a later history. This
     /// server then adopts the new epoch.
     pub(super) fn try_finish_discovery(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        let has_promised =
-            |learner: &LearnerLink| matches!(learner.step, LearnerStep::Promised { counts: true });
         // A paused process may get here before its timer fires. It must not count promises after
         // the deadline: a voter that has lost its data assumes that its old promises have expired
         // by then.
@@ -317,6 +323,10 @@ impl Leader {
             self.begin_sync_stage(server, effects);
         }
     }
+}
+
+const fn has_promised(learner: &LearnerLink) -> bool {
+    matches!(learner.step, LearnerStep::Promised { counts: true })
 }
 
 /// The highest plausible accepted epoch of a learner.

@@ -3,6 +3,7 @@
 use std::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::lineage::Branch;
 use roo_proto::recovery::{Cause, Recovering};
 
 use super::harness::{World, config, ensemble, follower_info, notified, recovered, started};
@@ -371,4 +372,23 @@ fn a_learner_records_a_proposed_ensemble_before_a_snapshot_that_includes_it() {
         handle(&mut zab, [Event::SnapshotFailed { link }]);
         assert_eq!(zab.last_seen_ensemble().version, 0);
     }
+}
+
+#[test]
+fn a_quorum_that_needs_a_voter_with_initialize_begins_a_timeline() {
+    let mut world = World::new(config(NO_VOTE));
+    let [kept, absent, empty] = [1, 2, 3].map(ServerId);
+    for id in [kept, absent, empty] {
+        world.add(id, &ensemble(0, &[1, 2, 3], &[]));
+    }
+    world.start(kept);
+    world.start(absent);
+    world.advance(5_000);
+    world.propose(absent, "first").expect("it leads");
+    world.advance(100);
+    world.crash(absent, 0);
+    world.start(empty);
+    world.advance(30_000);
+    let start = world.zab(kept).status().last_branch.unwrap();
+    assert_eq!(start.branch, Some(Branch::EmptyVoter));
 }

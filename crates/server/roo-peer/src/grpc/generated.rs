@@ -440,7 +440,7 @@ pub struct EpochStart {
     /// The last zxid before it.
     #[prost(sfixed64, tag = "3")]
     pub predecessor: i64,
-    /// Why it begins a new timeline: "first-start", "restore" or "forced-recovery". Otherwise empty.
+    /// Why it begins a new timeline: a name such as "restore". Otherwise empty.
     #[prost(string, tag = "4")]
     pub branch: ::prost::alloc::string::String,
 }

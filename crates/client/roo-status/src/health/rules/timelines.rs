@@ -40,6 +40,7 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
         let timeline = status.ensemble.as_ref()?.timeline.as_ref()?;
         let cause = match Branch::from_name(&timeline.cause)? {
             Branch::FirstStart => return None,
+            Branch::EmptyVoter => "the quorum needed an empty server",
             Branch::Restore => "all servers were restored or moved",
             Branch::ForcedRecovery => "`roo recover` was run",
         };
