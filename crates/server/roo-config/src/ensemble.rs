@@ -115,7 +115,7 @@ settings! {
         /// use Apache's followers, and followers relay Apache's observers to the leader.
         "observerMasterPort" => observer_master_port: Option<u16> = None, port_or_none, "none";
         /// File with the secret that the servers of the ensemble prove to each other; `roo ensemble
-        /// secret` makes one.
+        /// secret` makes one. `none` turns the secret off.
         "peer.secretFile".protecting() => secret_file: Option<PathBuf> = None,
             file, "roo.secret in dataDir, if it exists";
         /// Time in ms after which a vote is sent again during an election. Doubles each time.

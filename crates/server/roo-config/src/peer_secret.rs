@@ -21,6 +21,8 @@ use crate::ensemble::EnsembleConfig;
 pub const SECRET_FILE: &str = "roo.secret";
 /// The file that lists the servers that have proved that they know the secret, beside `myid`.
 pub const PROVEN_FILE: &str = "roo.proven";
+/// The value of `peer.secretFile` that turns the secret off.
+const NO_SECRET: &str = "none";
 /// The size limit of the secret file and of [`PROVEN_FILE`].
 const MAX_BYTES: usize = 64 * 1024;
 
@@ -54,7 +56,7 @@ pub enum SecretError {
     /// every server.
     #[error(
         "{} is missing, but this ensemble uses a shared secret ({} exists): copy the secret from \
-         another server; to stop using it, stop all servers and delete both files on each",
+         another server; to stop using it, set peer.secretFile=none on all servers",
         secret.display(),
         proven.display()
     )]
@@ -86,12 +88,14 @@ pub fn load(
 /// # Errors
 /// When the file cannot be read, or the secret is too weak.
 pub fn read(disk: &dyn Disk, config: &ServerConfig) -> Result<Option<Secret>, SecretError> {
-    read_from(disk, &path(&config.data_dir, config.ensemble.as_ref()))
+    path(&config.data_dir, config.ensemble.as_ref()).map_or(Ok(None), |it| read_from(disk, &it))
 }
 
-fn path(data_dir: &Path, member: Option<&EnsembleConfig>) -> PathBuf {
+/// Where the secret is, unless it's turned off.
+fn path(data_dir: &Path, member: Option<&EnsembleConfig>) -> Option<PathBuf> {
     let named = member.and_then(|member| member.secret_file.clone());
-    named.unwrap_or_else(|| data_dir.join(SECRET_FILE))
+    Some(named.unwrap_or_else(|| data_dir.join(SECRET_FILE)))
+        .filter(|it| it != Path::new(NO_SECRET))
 }
 
 pub fn read_from(disk: &dyn Disk, path: &Path) -> Result<Option<Secret>, SecretError> {
@@ -117,8 +121,13 @@ fn load_for_member(
     data_dir: &Path,
     member: &EnsembleConfig,
 ) -> Result<Option<SecretConfig>, SecretError> {
-    let path = path(data_dir, Some(member));
     let proven_path = data_dir.join(PROVEN_FILE);
+    let Some(path) = path(data_dir, Some(member)) else {
+        tracing::warn!("peer.secretFile=none: other servers are accepted without a shared secret");
+        // Turning the secret on again is then a rollout like the first one.
+        small_file::remove(disk.as_ref(), &proven_path)?;
+        return Ok(None);
+    };
     let proven = read_file(disk.as_ref(), &proven_path)?;
     let Some(secret) = read_from(disk.as_ref(), &path)? else {
         if proven.is_some() {
@@ -159,7 +168,7 @@ fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServ
         tracing::info!(
             "this server has a shared secret and has not served with this dataDir before: no \
              server is accepted without it. If the others don't have it yet, give it to them, or \
-             stop this server, delete {SECRET_FILE} and {PROVEN_FILE}, and join without it first"
+             let this server join with peer.secretFile=none first"
         );
     }
     Ok(proven)
@@ -262,6 +271,15 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(error.starts_with("cannot read /d/mounted: "), "{error}");
+    }
+
+    #[test]
+    fn the_secret_can_be_turned_off_and_rolled_out_again() {
+        let disk = disk(&[(SECRET_FILE, SECRET), (PROVEN_FILE, b"all\n")]);
+        let load = |keys| load_for_member(&disk, Path::new("/d"), &member(keys)).unwrap();
+        assert!(load(&["peer.secretFile=none"]).is_none());
+        serve(disk.as_ref());
+        assert!(!load(&[]).unwrap().proven.all);
     }
 
     #[test]

@@ -89,8 +89,7 @@ fn advice(reason: RefusalReason, id: ServerId) -> String {
         }
         RefusalReason::NoSecret => {
             "it can't prove the shared secret, which this server requires; to use Apache \
-             ZooKeeper servers, stop all RooKeeper servers and delete roo.secret and \
-             roo.proven on each"
+             ZooKeeper servers, restart all RooKeeper servers with peer.secretFile=none"
                 .into()
         }
         RefusalReason::NoLogin => {

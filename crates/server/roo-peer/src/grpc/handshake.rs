@@ -175,8 +175,8 @@ pub(crate) fn outbound_refusal_text(
 }
 
 /// Advice for a new server that has the secret before the rest of its ensemble.
-const JOIN_WITHOUT_SECRET_ADVICE: &str = "To join servers that don't have the secret yet, stop this \
-    server, delete roo.secret and roo.proven from its dataDir, and add the secret once it has served";
+const JOIN_WITHOUT_SECRET_ADVICE: &str = "To join servers that don't have the secret yet, start this \
+    server with peer.secretFile=none, and remove that setting once it has served";
 
 /// Describes the problem and its remedy when the dialled server doesn't prove the shared secret.
 pub(crate) fn missing_secret_text(to: ServerId, endpoint: &str) -> String {

@@ -325,7 +325,7 @@ fn apache_servers_must_be_trusted() {
     three.dial(&secret).closed();
     let (peer, reason, text) = next_refusal(&secret);
     assert_eq!((peer, reason), (Some(ServerId(3)), RefusalReason::NoSecret));
-    check(&text, &["roo.proven"]);
+    check(&text, &["peer.secretFile=none"]);
 
     let two = server(2);
     three.dial(&two).closed();
