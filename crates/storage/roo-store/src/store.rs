@@ -364,12 +364,13 @@ impl Store {
         now: WallTime,
     ) -> Result<(), StoreError> {
         let health = &mut self.state.health;
-        // An operator may have emptied the directory on purpose. A peer's report that this server
-        // once had more data then isn't damage; it only raises the highest known position.
-        if let Some(empty) = &mut health.recovering
-            && (empty.cause, recovering.cause) == (Cause::Empty, Cause::Rollback)
+        // An operator may have emptied or restored the directory on purpose. A peer's report that
+        // this server once had more data then isn't damage; it only raises the highest known position.
+        if let Some(earlier) = &mut health.recovering
+            && matches!(earlier.cause, Cause::Empty | Cause::Copy)
+            && recovering.cause == Cause::Rollback
         {
-            empty.highest_known_position = empty
+            earlier.highest_known_position = earlier
                 .highest_known_position
                 .max(recovering.highest_known_position);
             return self.save();

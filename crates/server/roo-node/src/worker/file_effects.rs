@@ -77,7 +77,7 @@ impl StorageWorker {
         if let Some(Recovering { cause, .. }) = recovering.filter(|it| it.cause != Cause::Empty) {
             tracing::info!(
                 cause = cause.name(), last = %self.store.last(),
-                "this server has recovered, and counts towards quorums again"
+                "this server has recovered"
             );
         }
         Ok(())
@@ -97,8 +97,12 @@ impl StorageWorker {
         store
             .begin_recovery(recovering, &finding, now)
             .map_err(|error| FatalError::WrongData(error.to_string()))?;
-        if store.health().recovering.map(|it| it.cause) == Some(Cause::Empty) {
-            tracing::info!(had = %recovering.highest_known_position.zxid, "this server's data directory has been emptied");
+        if store
+            .health()
+            .recovering
+            .is_some_and(|it| !it.cause.is_fault())
+        {
+            tracing::info!(had = %recovering.highest_known_position.zxid, "this server's data directory has been emptied or restored");
         } else {
             tracing::error!(
                 cause = recovering.cause.name(),

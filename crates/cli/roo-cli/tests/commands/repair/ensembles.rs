@@ -136,3 +136,27 @@ fn a_member_becomes_standalone_only_if_the_operator_accepts_that() {
     let server = Server::of(&home);
     assert_eq!(count(server.address), WRITES);
 }
+
+#[test]
+fn a_restored_server_reports_no_damage() {
+    let three = used::<3>("");
+    let [data, backup] = ["data", "backup"].map(|name| three.home(2).join(name));
+    copy(&data, &backup);
+    let [_one, two, _three] = three.start_all();
+    let last = write(three.address(1), "b");
+    let files = three.home(1).join("data/version-2");
+    await_true("server 1 knows how far server 2 has come", || {
+        let state = StoredState::read(&OsDisk, &files);
+        state.ok().flatten().is_some_and(|it| {
+            it.witnessed
+                .iter()
+                .any(|(id, zxid)| id.0 == 2 && zxid.0 >= last)
+        })
+    });
+    two.stop();
+    fs::remove_dir_all(&data).unwrap();
+    copy(&backup, &data);
+    let _two = three.start(2);
+    assert_eq!(count(three.address(2)), 2 * WRITES);
+    assert_eq!(three.metric(2, "roo_damage_findings"), "0");
+}
