@@ -19,6 +19,7 @@ use roo_proto::ids::Zxid;
 use roo_store::data_dir::files_dir;
 use roo_store::disk::Disk;
 use roo_store::file_name::{Compression, SnapshotFile};
+use roo_store::replaced_files::lacks_lost_logs;
 
 use self::continuous::ContinuousBackup;
 use crate::encryption::KeyArguments;
@@ -158,6 +159,11 @@ impl BackupSource {
         let metadata = fs::metadata(&self.path)
             .with_context(|| format!("cannot read {}", self.path.display()))?;
         if metadata.is_dir() {
+            ensure!(
+                self.logs.is_some() || !lacks_lost_logs(disk.as_ref(), &self.path),
+                "{} has no logs: add --logs with the directory of the same name in dataLogDir",
+                self.path.display()
+            );
             return Ok(self.history(&disk).state_at(moment)?);
         }
         let snapshot = read_file(disk.as_ref(), &self.path, metadata.len())?;

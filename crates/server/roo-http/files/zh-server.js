@@ -163,6 +163,9 @@ export default {
   'clients were told that these writes had succeeded': '客户端已被告知这些写入成功',
   'list them with `roo log lost`, recover them with `roo restore`, and then move that directory away':
     '用 `roo log lost` 列出这些写入，用 `roo restore` 恢复，然后移走该目录',
+  "server {id} follows without a vote, and wasn't checked for lost writes":
+    '服务器 {id} 正在跟随但没有投票权，尚未检查它是否保存着丢失的写入',
+  'run `roo status -s ADDRESS` with its address': '用它的地址运行 `roo status -s ADDRESS`',
   '{servers} leads, but so does server {id}': '{servers} 是 Leader，但服务器 {id} 也是',
   "each side accepts writes that the other doesn't see": '双方各自接受写入，彼此看不到',
   'stop the servers of one side, list the current servers in their zoo.cfg, and run `roo recover zoo.cfg --rejoin` on each':

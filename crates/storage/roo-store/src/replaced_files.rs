@@ -174,6 +174,16 @@ fn names(disk: &dyn Disk, dir: &DataDir, reasons: &[Reason], since: &str) -> Vec
     names.into_iter().collect()
 }
 
+/// Whether `dir` has only the snapshots of a history with lost writes. Its logs are in a directory
+/// of the same name in `dataLogDir`.
+#[must_use]
+pub fn lacks_lost_logs(disk: &dyn Disk, dir: &Path) -> bool {
+    let name = dir.file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| date_of(name, Reason::Lost).is_some())
+        && branch_point(disk, dir).is_none()
+        && crate::file_name::list_logs(disk, dir).is_ok_and(|logs| logs.is_empty())
+}
+
 /// Whether a file is in a directory that a server has created for damaged files.
 pub(crate) fn is_known_as_damaged(file: &Path) -> bool {
     let name = file.parent().and_then(|dir| dir.file_name()?.to_str());

@@ -12,7 +12,7 @@ use roo_store::disk::OsDisk;
 use roo_store::file_name::list_logs;
 use roo_store::log::MAX_PAYLOAD;
 use roo_store::log::reader::FileReader;
-use roo_store::replaced_files::{branch_point, lost_directories};
+use roo_store::replaced_files::{branch_point, lacks_lost_logs, lost_directories};
 use serde_json::json;
 
 use super::{Report, json as as_json, log};
@@ -36,7 +36,10 @@ impl LostArguments {
     pub(super) fn run(&self, out: &mut dyn Write) -> Result<bool> {
         let mut report = Report::new(out, self.json, self.keys.disk()?);
         let (files, root) = (self.data_dir.join(VERSION_DIR), self.data_dir.display());
-        let dirs = lost_directories(&OsDisk, &files);
+        let dirs = match branch_point(&OsDisk, &self.data_dir) {
+            Some(_) => vec![self.data_dir.clone()],
+            None => lost_directories(&OsDisk, &files),
+        };
         if dirs.is_empty() {
             ensure!(
                 files.is_dir(),
@@ -57,7 +60,7 @@ impl LostArguments {
 fn print_directory(dir: &Path, report: &mut Report<'_>) -> Result<()> {
     let (logs, after) = (list_logs(&OsDisk, dir)?, branch_point(&OsDisk, dir));
     ensure!(
-        after.is_some() || !logs.is_empty(),
+        !lacks_lost_logs(&OsDisk, dir),
         "{} has no logs: if dataLogDir is set, name it with --data-dir",
         dir.display()
     );

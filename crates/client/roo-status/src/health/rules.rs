@@ -111,6 +111,10 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::ForcedRecovery, Check::Server(damage::forced_recovery)),
     (Rule::FailingDisk, Check::Server(damage::failing_disk)),
     (Rule::LostCommits, Check::Server(damage::lost_commits)),
+    (
+        Rule::LostCommits,
+        Check::Server(timelines::unchecked_servers),
+    ),
     (Rule::RivalLeader, Check::Server(timelines::rival_leader)),
     (Rule::OtherHistory, Check::Peer(timelines::other_history)),
     (Rule::NewTimeline, Check::Ensemble(timelines::new_timeline)),

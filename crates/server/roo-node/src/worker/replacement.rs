@@ -112,8 +112,8 @@ impl StorageWorker {
         log_replaced_files(
             &replaced,
             disk,
-            "the leader's data has replaced this server's, which can happen after a change of \
-             leader. If anything is missing, `roo restore` brings it back from the old files in",
+            "the leader's data has replaced this server's. \
+             If anything is missing, `roo restore` brings it back from the old files in",
         );
         host.load_state(&file)?;
         host.update_durable_log(|log| log.on_replaced(zxid));

@@ -109,6 +109,10 @@ fn release(member: &Member, dir: &Path, lost: &str) {
     fs::create_dir(dir.join("data")).unwrap();
     fs::rename(&lost_dirs(member)[0], dir.join("data/version-2")).unwrap();
     await_metric(member, "0");
+    let mut list = process::roo();
+    list.args(["log", "lost", "--data-dir"])
+        .arg(dir.join("data/version-2"));
+    assert_contains(Output::of(&mut list).out, lost);
     configure(dir, "");
     assert_has(dir, lost);
 }
@@ -192,4 +196,23 @@ fn a_directory_from_before_a_restore_of_all_servers_reports_exactly_the_undone_w
     exchange(&cluster[0], "restored", "undone");
     cluster[0].restart().unwrap();
     await_loss(&cluster);
+}
+
+#[test]
+fn lost_snapshots_are_not_restored_without_their_logs() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = diverge(dir.path(), &[], "version-2", 2, 0);
+    await_loss(&cluster);
+    let lost = &lost_dirs(&cluster[0])[0];
+    for name in file_names(lost)
+        .iter()
+        .filter(|it| !it.starts_with("snapshot."))
+    {
+        fs::remove_file(lost.join(name)).unwrap();
+    }
+    roo(
+        &cluster[0],
+        &["restore", lost.to_str().unwrap(), "/", "--dry-run"],
+    )
+    .refused(1, "add --logs");
 }

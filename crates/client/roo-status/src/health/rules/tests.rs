@@ -349,3 +349,31 @@ fn a_leader_reports_a_member_with_other_data_until_it_joins() {
     };
     assert!(found(2).is_some() && found(3).is_none());
 }
+
+#[test]
+fn after_a_forced_recovery_a_returning_server_must_be_checked() {
+    let mut status = ServerStatus {
+        role: Role::Leader,
+        ..follower(1)
+    };
+    member(&mut status).learners = Some(vec![Learner {
+        id: 3,
+        is_joining: true,
+        ..Learner::default()
+    }]);
+    assert!(find(Rule::LostCommits, vec![report("1", Ok(status.clone()))]).is_none());
+    member(&mut status).timeline = Some(crate::status::Timeline {
+        cause: "forced-recovery".into(),
+        epoch: 1002,
+        after: None,
+    });
+    let leader = || report("1", Ok(status.clone()));
+    assert!(find(Rule::LostCommits, vec![leader()]).is_some());
+    assert!(
+        find(
+            Rule::LostCommits,
+            vec![leader(), report("3", Ok(follower(3)))]
+        )
+        .is_none()
+    );
+}

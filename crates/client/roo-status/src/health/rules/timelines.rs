@@ -4,7 +4,7 @@ use roo_proto::lineage::Branch;
 
 use super::{Server, server_names};
 use crate::health::View;
-use crate::health::finding::{Finding, error, note};
+use crate::health::finding::{Finding, error, note, warning};
 use crate::status::{Peer, Product, Role};
 
 /// Finds a second leader, even if it isn't among the servers that were asked.
@@ -51,6 +51,23 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
             "if a server returns with such writes, `roo log lost` lists them",
         ))
     }))
+}
+
+/// Finds servers that `roo recover` may have removed, and that follow again. Only they know whether
+/// they had writes that were given up, and no configuration has their addresses any more.
+pub(super) fn unchecked_servers(server: &Server<'_>) -> Option<Finding> {
+    let ensemble = server.status.ensemble.as_ref()?;
+    let is_forced = ensemble.timeline.as_ref()?.cause == Branch::ForcedRecovery.name();
+    let is_checked = |id| server.view.statuses().any(|it| it.id == Some(id));
+    let mut learners = ensemble.learners.iter().flatten();
+    let id = learners
+        .find(|it| is_forced && it.is_joining && !is_checked(it.id))?
+        .id;
+    Some(warning(
+        format!("server {id} follows without a vote, and wasn't checked for lost writes"),
+        "acknowledged writes may have been lost",
+        "run `roo status -s ADDRESS` with its address",
+    ))
 }
 
 /// Says which protections are off in a mixed ensemble.
