@@ -301,7 +301,7 @@ fn not_in_the_list(fixture: &mut Fixture) -> Result<()> {
     fixture.await_log(
         WRONG,
         &[
-            "differs from the current configuration",
+            "isn't a member of the ensemble: add it",
             "server.1, server.2, server.3",
         ],
     )?;

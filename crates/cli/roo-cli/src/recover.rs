@@ -127,6 +127,7 @@ impl Dialogue {
             if io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes" {
                 return Ok(());
             }
+            self.show("The answer wasn't yes.")?;
         }
         let text = "Nothing was changed. To continue, add --accept-data-loss.";
         self.finish(text, &json!({ "loss": loss, "accepted": false }))?;

@@ -167,8 +167,7 @@ fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServ
         small_file::replace(disk, &data_dir.join(PROVEN_FILE), text.as_bytes())?;
         tracing::info!(
             "this server has a shared secret and has not served with this dataDir before: no \
-             server is accepted without it. If the others don't have it yet, give it to them, or \
-             let this server join with peer.secretFile=none first"
+             server is accepted without it"
         );
     }
     Ok(proven)

@@ -103,7 +103,7 @@ fn require_quorum(remembered: &RememberedEnsembles, config: &NodeConfig) -> Resu
         ),
         advice:
             "list the other servers again; if they are gone for good, or this directory is a copy \
-                 such as a snapshot of a volume, run `roo recover` to continue without them"
+                 such as a snapshot of a volume, run `roo recover zoo.cfg` to continue without them"
                 .into(),
     })
 }

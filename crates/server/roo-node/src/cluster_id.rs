@@ -333,7 +333,7 @@ impl ClusterIdTracker {
         let dir = self.data_dir.display();
         FatalError::WrongData(format!(
             "{what}: following it would replace the data in {dir}, so this server stops and \
-             changes nothing. If the ensemble has the right data, run `roo recover --rejoin` here, \
+             changes nothing. If the ensemble has the right data, run `roo recover zoo.cfg --rejoin` here, \
              and this server copies everything from the others. If this server has it, stop the \
              others, run that command on them, and start this one first"
         ))

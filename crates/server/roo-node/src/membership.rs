@@ -64,7 +64,8 @@ pub(crate) fn require_known_membership(
             "this server has lost the record of its ensemble, and with its configuration it would \
                lead alone"
                 .into(),
-        advice: "list the other voters in zoo.cfg; if there are none, run `roo recover`".into(),
+        advice: "list the other voters in zoo.cfg; if there are none, run `roo recover zoo.cfg`"
+            .into(),
     })
 }
 
@@ -136,12 +137,20 @@ pub(crate) fn warn_of_config_mismatch(configured: &Ensemble, active: &Ensemble, 
     let Some(configured) = difference(configured, active, me) else {
         return;
     };
+    if !active.members.contains_key(&me) {
+        return tracing::warn!(
+            configured,
+            active = %names(active),
+            "this server isn't a member of the ensemble: add it with `roo member add` or `roo member \
+             replace`, or stop it if it was removed"
+        );
+    }
     tracing::warn!(
         configured,
         active = %names(active),
         "zoo.cfg differs from the current configuration in its servers, addresses, roles or \
          weights; the change takes effect when most servers of both lists have restarted with \
-         the new one. If they already have, and this server was removed, stop it"
+         the new one"
     );
 }
 

@@ -11,7 +11,7 @@ use crate::keys::KeyId;
 /// Advice on damaged data. Both the server and the tools print it, so it covers ensemble members as
 /// well as standalone servers.
 pub const REPAIR: &str = "a member of an ensemble repairs itself from the others when it starts; \
-                          for a standalone server, restore a backup, or run `roo recover` to \
+                          for a standalone server, restore a backup, or run `roo recover zoo.cfg` to \
                           continue with the remaining changes";
 
 /// A failure of the store. Cheap to clone, because after a failure the log writer returns the same

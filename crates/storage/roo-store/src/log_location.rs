@@ -21,7 +21,7 @@ use crate::{small_file, state_file};
 
 /// The name of the file in a separate log directory.
 pub const PAIR_FILE: &str = "roo.pair";
-const IF_GONE: &str = "If the files are gone for good, run `roo recover`, on a member of an ensemble \
+const IF_GONE: &str = "If the files are gone for good, run `roo recover zoo.cfg`, on a member of an ensemble \
                        with --rejoin";
 
 /// Where the logs are.
@@ -170,7 +170,7 @@ impl Layout {
                 &self.log_root,
                 "these logs are an old copy, or belong to the snapshots of another server",
                 "correct dataDir and dataLogDir, or restore both from one backup; if these are the \
-                 newest logs of this server, run `roo recover`",
+                 newest logs of this server, run `roo recover zoo.cfg`",
             ));
         }
         Ok(())

@@ -386,7 +386,10 @@ impl Store {
     /// If the disk fails.
     pub fn force_recovery(&mut self, now: WallTime) -> Result<(), StoreError> {
         let state = &mut self.state;
-        (state.health.recovering, state.health.forced_at) = (None, Some(now));
+        // A new ensemble that starts without one of its servers has given nothing up.
+        if state.health.recovering.take() != Some(Recovering::EMPTY) {
+            state.health.forced_at = Some(now);
+        }
         (state.is_forced, state.inherited) = (true, self.last);
         state.witnessed.clear();
         self.save()

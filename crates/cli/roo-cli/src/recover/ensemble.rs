@@ -32,7 +32,7 @@ pub(super) fn recover(data_dir: &Path, dialogue: Dialogue) -> Result<(), Failure
     let ids: BTreeSet<_> = contacts.chain(survey.servers.keys()).copied().collect();
     let rows = ids.iter().map(|id| row(*id, &answers, &survey));
     dialogue.show(&terminal::table(
-        ["SERVER", "HAS", "HAD", "STATE"],
+        ["SERVER", "LAST ZXID", "BEFORE DAMAGE", "STATE"],
         rows,
         0..0,
     ))?;
@@ -49,11 +49,15 @@ pub(super) fn recover(data_dir: &Path, dialogue: Dialogue) -> Result<(), Failure
     let voters = next.voters().filter(|id| survey.servers.contains_key(id));
     let (leader, behind) = await_leader(coordinator, &Vec::from_iter(voters))?;
     let mut text = format!(
-        "The ensemble serves again. Server {} is the leader.",
+        "The ensemble is serving. Server {} is the leader.",
         leader.0
     );
     if !behind.is_empty() {
         text += &format!(" Not in sync yet: {}.", names(behind));
+    }
+    if next.voters().count() < active.voters().count() {
+        text +=
+            " Add servers with `roo member add`. If lost ones return, start them one at a time.";
     }
     dialogue.finish(
         &text,
@@ -159,7 +163,11 @@ fn describe(order: &Order, survey: &Survey, active: &Ensemble) -> String {
         "Risk:    acknowledged writes that no server has any more are given up".to_owned()
     } else {
         let absent = names(absent.iter().copied());
-        format!("Risk:    acknowledged writes that exist only on {absent} are given up")
+        if left == Zxid::ZERO && had.is_none() && survey.apache.is_empty() {
+            format!("Risk:    none for a new ensemble; otherwise, the data on {absent} is given up")
+        } else {
+            format!("Risk:    acknowledged writes that exist only on {absent} are given up")
+        }
     });
     if let Some(next) = &order.ensemble {
         lines.push(format!("Voters:  {} from now on", names(next.voters())));

@@ -444,7 +444,7 @@ fn a_standalone_server_refuses_damaged_data_until_the_loss_is_accepted() {
     let assert_refuses = || {
         for words in [&[][..], &["--check"]] {
             let output = Output::of(with_config("server", home).args(words));
-            output.refused(3, "restore a backup, or run `roo recover`");
+            output.refused(3, "restore a backup, or run `roo recover zoo.cfg`");
         }
     };
     assert_refuses();

@@ -206,7 +206,7 @@ fn common_refusal_text(
         RefusalReason::OtherEnsemble if local.identity == theirs.identity => format!(
             "{peer_name} has the data of another ensemble (history {}, here {}): a server.N line has a \
              wrong address, or one of the two started on a copy or on data of its own. To let a \
-             server copy everything from its ensemble, stop it and run `roo recover --rejoin`",
+             server copy everything from its ensemble, stop it and run `roo recover zoo.cfg --rejoin`",
             hex(theirs.cluster_id.map(|cluster| cluster.id)),
             hex(local.cluster_id.map(|cluster| cluster.id))
         ),

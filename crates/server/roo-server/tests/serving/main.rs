@@ -294,7 +294,7 @@ fn start_errors_give_the_reason_and_advice() {
     fs::create_dir_all(path("odd/myid")).unwrap();
     fs::create_dir(path("nameless")).unwrap();
     fs::write(path("nameless/myid"), "me").unwrap();
-    let replace = "run `roo recover`";
+    let replace = "run `roo recover zoo.cfg`";
     for name in ["damaged", "cut"] {
         for _ in 0..2 {
             let (server, address) = start(&path(name), |_| {}).unwrap();

@@ -6,7 +6,7 @@ use super::*;
 use crate::support::process::terminal;
 use crate::support::{copy, file_names};
 
-const SERVES: &str = "The ensemble serves again.";
+const SERVES: &str = "The ensemble is serving.";
 
 /// Lets all `N` servers store some writes, and stops them.
 fn used<const N: usize>(lines: &str) -> Servers<N> {

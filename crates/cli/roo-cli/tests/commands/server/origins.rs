@@ -64,7 +64,7 @@ fn a_server_with_its_own_data_does_not_adopt_that_of_an_ensemble() {
     ended.assert_code(3);
     for words in [
         "another history",
-        "roo recover --rejoin",
+        "roo recover zoo.cfg --rejoin",
         "start this one first",
     ] {
         ended.assert_err(words);

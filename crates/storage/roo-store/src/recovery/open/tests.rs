@@ -86,7 +86,10 @@ fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
     damage(&disk);
     let before = disk.files();
     let error = Server::start(&shared(&disk), STANDALONE).err().unwrap();
-    assert!(error.to_string().contains("`roo recover`"), "{error}");
+    assert!(
+        error.to_string().contains("`roo recover zoo.cfg`"),
+        "{error}"
+    );
     assert_eq!(disk.files(), before);
     force(&disk, STANDALONE);
     assert_eq!(Server::on(&disk, STANDALONE).store.last(), left);

@@ -146,7 +146,7 @@ fn a_log_disk_that_is_not_mounted_ends_the_start() {
     assert!(error.starts_with("/l: the logs that belong to the snapshots in /d are missing"));
     assert!(error.contains("is the disk mounted?"), "{error}");
     // The error says how to confirm that this is intended.
-    assert!(error.contains("run `roo recover`"), "{error}");
+    assert!(error.contains("run `roo recover zoo.cfg`"), "{error}");
     let forced = PlanInputs {
         is_forced: true,
         ..inputs(3)
