@@ -7,14 +7,17 @@ use super::{Ensemble, Voting};
 use crate::ids::ServerId;
 
 impl Ensemble {
-    /// How many of the running voters `up` can fail, in the worst case, without losing the quorum.
+    /// How many of the running servers `up` can fail, in the worst case, without losing the quorum.
     /// `None` if they don't form a quorum now.
     #[must_use]
     pub fn tolerated_failures(&self, up: &BTreeSet<ServerId>) -> Option<usize> {
         match &self.voting {
             Voting::Majority => {
                 let needed = self.voters().count() / 2 + 1;
-                up.len().checked_sub(needed)
+                self.voters()
+                    .filter(|id| up.contains(id))
+                    .count()
+                    .checked_sub(needed)
             }
             Voting::Hierarchical { groups, weights } => tolerated_in_groups(up, groups, weights),
         }
@@ -93,7 +96,12 @@ mod tests {
     fn a_majority_tolerates_the_failure_of_the_rest() {
         let text = "server.1=a:1\nserver.2=b:1\nserver.3=c:1\nserver.4=d:1:observer\n";
         let ensemble = Ensemble::parse(text).unwrap();
-        for (up, spare) in [(&[1, 2, 3][..], Some(1)), (&[1, 2], Some(0)), (&[1], None)] {
+        for (up, spare) in [
+            (&[1, 2, 3][..], Some(1)),
+            (&[1, 2], Some(0)),
+            (&[1], None),
+            (&[1, 4, 5], None),
+        ] {
             assert_eq!(ensemble.tolerated_failures(&ids(up)), spare);
         }
     }
