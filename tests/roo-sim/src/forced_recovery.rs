@@ -31,6 +31,8 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
         world.is_verbose = is_verbose;
         world.calm();
         write(&mut world, crate::run::serves);
+        // A survivor that has neither data nor a settled cluster id begins an unrelated ensemble.
+        wait(&mut world);
         let (present, absent) = strike(&mut world);
         let coordinator = present[world.rng.index(present.len())];
         if let Some(order) = recover(&mut world, coordinator) {
