@@ -172,6 +172,16 @@ impl Election {
                 .is_some_and(|it| it.version == ensemble.version && it.has_same_quorums(ensemble))
         };
         let trusted = [membership.persisted(), configured];
-        is_newer && trusted.into_iter().any(|it| is_quorum(it, announces_same))
+        // The other voters of a list of two are no quorum, but there is nobody else to ask.
+        let is_unanimous = |it: &Ensemble| {
+            it.is_voter(from)
+                && it
+                    .voters()
+                    .all(|id| id == server.me() || announces_same(id))
+        };
+        is_newer
+            && trusted
+                .into_iter()
+                .any(|it| is_quorum(it, announces_same) || is_unanimous(it))
     }
 }

@@ -24,6 +24,28 @@ fn server_4(known: Arc<Ensemble>, listed: Arc<Ensemble>) -> (Zab, Vec<Effect>) {
     started(config(ServerId(4)), recovered)
 }
 
+/// A notification from server 1, whose ensemble is `active`, with a vote for `leader`.
+fn announcement(active: &Arc<Ensemble>, state: PeerState, leader: i64) -> Event {
+    let mut event = notified(1, state, 5, leader, 0);
+    if let Event::Notified { notification, .. } = &mut event {
+        notification.ensemble = Arc::clone(active);
+    }
+    event
+}
+
+#[test]
+fn a_server_believes_the_only_other_voter_that_it_knows() {
+    let listed = ensemble(0, &[1, 4], &[]);
+    let (mut zab, mut effects) = server_4(Arc::clone(&listed), listed);
+    let active = ensemble(Zxid::new(1, 9).0, &[1, 2, 3], &[4]);
+    zab.handle(
+        Time(1),
+        announcement(&active, PeerState::Following, 2),
+        &mut effects,
+    );
+    assert_eq!(zab.server.membership.active, active);
+}
+
 #[test]
 fn a_server_asks_everyone_who_may_follow_a_leader() {
     // The ensemble has changed twice while server 4 was down: only its list names the new leader.
