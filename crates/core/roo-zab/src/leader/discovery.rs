@@ -180,6 +180,10 @@ impl Leader {
         let accepted = self.learners.values().map(|learner| learner.accepted_epoch);
         let highest = accepted.max().unwrap_or(0);
         let highest = highest.max(server.latest_epoch()).max(server.claimed_epoch);
+        // Learners refuse an ensemble from a later epoch than their leader's. This server may have
+        // learned one from a forced recovery whose order it has missed.
+        let of_ensemble = Zxid(server.membership.latest().version.max(0)).epoch();
+        let highest = highest.max(of_ensemble.min(max_plausible_epoch(server)));
         (highest < MAX_EPOCH).then(|| highest + 1)
     }
 

@@ -6,9 +6,9 @@ use std::vec::Vec;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
-use super::harness::{config, ensemble, notified, recovered, started};
+use super::harness::{config, ensemble, follower_info, notified, recovered, started};
 use crate::effect::LinkEffect;
-use crate::message::{PeerState, Vote};
+use crate::message::{LinkId, PeerState, Vote};
 use crate::{ConfiguredEnsemble, Effect, Event, Message, Notification, RecoveredState, Zab};
 
 /// A server that knows one ensemble and has another one in its configuration.
@@ -181,4 +181,28 @@ fn a_new_round_ends_a_vote_of_apaches_server_for_a_candidate_that_is_gone() {
         let sent = sent_in_a_long_election(&mut zab);
         assert_eq!(sent.last().unwrap().1.round, last_round);
     }
+}
+
+#[test]
+fn a_leader_that_has_missed_a_forced_recovery_skips_its_epochs_too() {
+    let (mut zab, mut effects) = server_4(
+        ensemble(0, &[1, 2, 3, 4, 5], &[]),
+        ensemble(0, &[1, 4], &[]),
+    );
+    let forced = ensemble(Zxid::new(1001, 0).0, &[1, 4], &[]);
+    let mut vote = announcement(&forced, PeerState::Looking, 4);
+    if let Event::Notified { notification, .. } = &mut vote {
+        notification.vote = zab.status().vote;
+    }
+    let (link, peer) = (LinkId(1), ServerId(1));
+    zab.handle(Time(1), vote, &mut effects);
+    let message = follower_info(1);
+    for event in [
+        Event::DeadlineReached,
+        Event::LinkAccepted { link, peer },
+        Event::Received { link, message },
+    ] {
+        zab.handle(Time(300), event, &mut effects);
+    }
+    assert_eq!(zab.status().epoch, 1002);
 }
