@@ -42,6 +42,8 @@ pub enum Branch {
     EmptyVoter,
     /// No voter could prove that its files were complete, as after a restore from backups.
     Restore,
+    /// A former member has continued the epoch as a standalone server.
+    Standalone,
     /// An operator has run `roo recover`.
     ForcedRecovery,
 }
@@ -96,6 +98,18 @@ impl Lineage {
         ancestors.truncate(MAX_EPOCHS);
         ancestors.reverse();
         self.0 = ancestors;
+    }
+
+    /// Gives the epoch of `last` a new token, because a standalone server continues it with records
+    /// that its leader never had. All records of that epoch then count as different.
+    pub fn continue_standalone(&mut self, last: Zxid, token: u64) {
+        let start = self.get(last.epoch());
+        self.push(EpochStart {
+            epoch: last.epoch(),
+            token,
+            predecessor: start.map_or(Zxid::ZERO, |it| it.predecessor),
+            branch: Some(Branch::Standalone),
+        });
     }
 
     /// Compares a history with this lineage, which ends at `last` and is known to be committed up
@@ -194,6 +208,7 @@ impl Branch {
         match self {
             Self::FirstStart => "first-start",
             Self::EmptyVoter => "empty-voter",
+            Self::Standalone => "standalone",
             Self::Restore => "restore",
             Self::ForcedRecovery => "forced-recovery",
         }
@@ -205,6 +220,7 @@ impl Branch {
         let all = [
             Self::FirstStart,
             Self::EmptyVoter,
+            Self::Standalone,
             Self::Restore,
             Self::ForcedRecovery,
         ];

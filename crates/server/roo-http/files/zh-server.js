@@ -178,6 +178,7 @@ export default {
   'epoch {epoch} began a new timeline after zxid {zxid}, because {text}':
     'epoch {epoch} 在 zxid {zxid} 之后开始了新的时间线，因为{text}',
   'the quorum needed an empty server': '法定人数需要一台没有数据的服务器',
+  'a member ran as a standalone server': '一个成员曾作为单机服务器运行',
   'all servers were restored or moved': '所有服务器都经过了恢复或迁移',
   '`roo recover` was run': '运行了 `roo recover`',
   'any later writes of the previous timeline were given up': '上一条时间线在此之后的写入（如有）已被放弃',

@@ -107,3 +107,16 @@ fn a_branch_on_either_side_counts_unless_an_ordinary_epoch_had_dropped_the_recor
         UncommittedTail
     );
 }
+
+#[test]
+fn a_standalone_server_and_its_former_ensemble_share_no_records_of_their_last_epoch() {
+    let ensemble = Lineage::from_iter([start(1, 10, (0, 0)), start(2, 20, (1, 5))]);
+    let mut standalone = ensemble.clone();
+    standalone.continue_standalone(Zxid::new(2, 3), 99);
+    for (own, leader) in [(&ensemble, &standalone), (&standalone, &ensemble)] {
+        let mut leader = leader.clone();
+        leader.push(start(3, 30, (2, 9)));
+        let ancestry = own.compare(Zxid::new(2, 7), Zxid::ZERO, &leader);
+        assert_eq!(ancestry.diverged_after(), Some(Zxid::new(1, 5)));
+    }
+}

@@ -196,7 +196,7 @@ impl<'a> Startup<'a> {
         }
         match self.settings.member {
             Some(me) => self.assess_member(me, scan)?,
-            None => self.assess_standalone()?,
+            None => self.assess_standalone(last)?,
         }
         let state = &mut self.state;
         let faults = self
@@ -236,7 +236,7 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    fn assess_standalone(&mut self) -> Result<(), StoreError> {
+    fn assess_standalone(&mut self, last: Zxid) -> Result<(), StoreError> {
         let recovering = self.state.health.recovering.take();
         // Otherwise, restarting a recovering member as standalone would serve its incomplete data.
         if recovering.is_some_and(|it| it.cause.is_fault() || it.cause == Cause::OldSnapshot) {
@@ -244,9 +244,14 @@ impl<'a> Startup<'a> {
                 "this server was recovering in its ensemble, and its data is incomplete or wrong";
             self.add_recovery_reason(Cause::Damage, self.dir.snapshots.clone(), what);
         }
-        self.state.member = None;
-        // This server continues the last epoch with records that its leader never had.
-        self.state.lineage = Lineage::default();
+        let was_member = self.state.member.take().is_some();
+        if last.epoch() == 0 {
+            self.state.lineage = Lineage::default();
+        } else if was_member {
+            self.state
+                .lineage
+                .continue_standalone(last, self.plan.epoch_token);
+        }
         self.state.witnessed.clear();
         match self.plan.recovery_reasons.first() {
             Some((_, error)) if !self.plan.is_forced => Err(error.clone()),

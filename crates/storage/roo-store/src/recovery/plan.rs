@@ -129,6 +129,8 @@ pub struct StartPlan {
     pub is_forced: bool,
     /// The caller sets this to remove the dynamic configuration in `dataDir`.
     pub forgets_dynamic_config: bool,
+    /// A random number, for a former member that continues its last epoch as a standalone server.
+    pub(super) epoch_token: u64,
     /// The content of `roo.state`, if it's intact.
     pub(super) state: Option<StoredState>,
     /// Whether a copy of `roo.state` is in the original directory, where the logs may be newer.
@@ -173,6 +175,7 @@ impl StartPlan {
             has_lost_membership: has_lost_both || has_lost_earlier,
             is_forced: inputs.is_forced,
             forgets_dynamic_config: false,
+            epoch_token: inputs.random[0],
             state: files.state().cloned(),
             is_state_replaced: is_copy
                 && files.state().is_some()

@@ -160,3 +160,20 @@ fn a_restored_server_reports_no_damage() {
     assert_eq!(count(three.address(2)), 2 * WRITES);
     assert_eq!(three.metric(2, "roo_damage_findings"), "0");
 }
+
+#[test]
+fn a_member_that_returns_from_running_standalone_reports_its_writes() {
+    let three = used::<3>("");
+    let home = three.home(1);
+    let list = fs::read(home.join("zoo.cfg")).unwrap();
+    configure(&home, "");
+    recover(&home, ACCEPT).assert_code(0);
+    let alone = Server::of(&home);
+    write(alone.address, "alone");
+    alone.stop();
+    fs::write(home.join("zoo.cfg"), list).unwrap();
+    let _two = [2, 3].map(|id| three.start(id));
+    write(three.address(2), "b");
+    let _one = three.start(1);
+    three.await_status("keeps them in version-2.lost-");
+}

@@ -41,6 +41,7 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
         let cause = match Branch::from_name(&timeline.cause)? {
             Branch::FirstStart => return None,
             Branch::EmptyVoter => "the quorum needed an empty server",
+            Branch::Standalone => "a member ran as a standalone server",
             Branch::Restore => "all servers were restored or moved",
             Branch::ForcedRecovery => "`roo recover` was run",
         };
