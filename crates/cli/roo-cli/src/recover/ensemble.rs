@@ -151,6 +151,17 @@ fn describe(order: &Order, survey: &Survey, active: &Ensemble) -> String {
     if let Some(had) = had.filter(|had| *had > left) {
         lines.push(format!("Loses:   the later changes, at least up to {had}"));
     }
+    if survey
+        .servers
+        .get(&order.best)
+        .and_then(|it| it.recovering)
+        .is_some_and(|it| it.cause.needs_snapshot())
+    {
+        lines.push(
+            "Danger:  this history can't be verified, so earlier changes may be missing from it. If a \
+             backup was copied over newer files, restore it into empty directories instead".to_owned(),
+        );
+    }
     // A proposed or configured ensemble may have become active without these servers.
     let others = survey
         .servers

@@ -196,10 +196,12 @@ pub(super) fn outdated_lists(view: &View<'_>) -> Vec<Finding> {
     let Some(ensemble) = view.ensemble.filter(|_| !names.is_empty()) else {
         return Vec::new();
     };
-    let (names, lines) = (
-        server_names(names),
-        ensemble.dynamic_file_text().replace('\n', " "),
-    );
+    let names = server_names(names);
+    let mut lines = ensemble.dynamic_file_text().replace('\n', " ");
+    // A list of one would otherwise make the server standalone, and it couldn't add members.
+    if ensemble.voters().count() == 1 {
+        lines += " standaloneEnabled=false";
+    }
     vec![warning(
         format!("{names} started with a server list that is now out of date"),
         "a server that loses its data needs the current list to find its ensemble",
