@@ -255,7 +255,12 @@ impl LoadedNode {
             Arc::clone(store.meta()),
             config.data_dir.clone(),
         ));
-        if store.is_empty_member() && tree.is_untouched {
+        // A server that damage has emptied only leads after a forced recovery, which reuses no zxids.
+        let is_damaged = store
+            .health()
+            .recovering
+            .is_some_and(|it| it.cause.is_fault());
+        if store.is_empty_member() && tree.is_untouched && !is_damaged {
             // With a new id after a forced recovery, the servers that return would refuse this one.
             cluster_id.start_empty(
                 store.health().recovering.is_some() || self.opened.is_forced,
