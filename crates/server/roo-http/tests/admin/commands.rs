@@ -98,9 +98,9 @@ fn several_requests_share_a_connection() {
 #[test]
 fn only_a_port_that_the_operator_has_chosen_must_be_free() {
     let taken = std::net::TcpListener::bind(FREE).unwrap();
-    let start = |is_port_chosen| {
-        let dir = tempfile::tempdir().unwrap();
-        let mut config = testing::local(dir.path());
+    let dir = tempfile::tempdir().unwrap();
+    let start = |is_port_chosen: bool| {
+        let mut config = testing::local(&dir.path().join(is_port_chosen.to_string()));
         config.admin.address = Some(taken.local_addr().unwrap());
         config.admin.is_port_chosen = is_port_chosen;
         ServerWithHttp::start(config, Arc::default())
