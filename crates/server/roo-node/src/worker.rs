@@ -177,6 +177,10 @@ pub trait Host {
     fn load_state(&mut self, file: &SnapshotFile) -> Result<(), StoreError>;
 }
 
+/// The size of a batch while a learner catches up. Only its last sync matters, and an election may
+/// wait for it.
+const CATCH_UP_BATCH_BYTES: usize = 16 << 20;
+
 /// Owns the files of a running server. After any error, the server must end.
 pub struct StorageWorker {
     disk: Arc<dyn Disk>,
@@ -243,7 +247,7 @@ impl StorageWorker {
         let is_syncing = self.running_syncs > 0;
         let joins_batch =
             |job: &mut Job<_>| job.can_share_sync() || (matches!(job, Job::Roll) && !is_syncing);
-        while self.unsynced.records < self.config.max_batch_records
+        while self.has_room_in_batch()
             && let Some(job) = jobs.pop_front_if(joins_batch)
         {
             self.execute(job, host)?;
@@ -268,6 +272,17 @@ impl StorageWorker {
         } else {
             Step::Sync(self.unsynced)
         })
+    }
+
+    fn has_room_in_batch(&self) -> bool {
+        self.unsynced.records < self.config.max_batch_records
+            || (self.is_catching_up() && self.unsynced.bytes < CATCH_UP_BATCH_BYTES)
+    }
+
+    /// See [`Store::is_catching_up`].
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.store.is_catching_up()
     }
 
     /// Makes the batch of a [`Step::Sync`] durable. Its records may be acknowledged afterwards.

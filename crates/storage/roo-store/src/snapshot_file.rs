@@ -41,6 +41,8 @@ const READ_BYTES: usize = 1 << 18;
 /// large snapshot, the log's syncs, and so the clients, would have to wait until all of it is
 /// written.
 const SYNC_STEP: u64 = 1 << 20;
+/// The same for a leader's snapshot. Nothing is logged meanwhile, and an election may wait for it.
+const RECEIVED_SYNC_STEP: u64 = 64 << 20;
 
 /// The digest of the tree at a zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,7 @@ struct FileStream {
     offset: u64,
     /// Everything before this offset is durable.
     synced: u64,
+    sync_step: u64,
 }
 
 impl FileStream {
@@ -76,6 +79,7 @@ impl FileStream {
             read_ahead: ReadAhead::default(),
             offset: 0,
             synced: 0,
+            sync_step: SYNC_STEP,
         }
     }
 }
@@ -93,7 +97,7 @@ impl Write for FileStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write_at(self.offset, bytes)?;
         self.offset += bytes.len() as u64;
-        if self.offset - self.synced >= SYNC_STEP {
+        if self.offset - self.synced >= self.sync_step {
             self.file.sync_data()?;
             self.synced = self.offset;
         }
@@ -202,7 +206,7 @@ impl SnapshotWriter {
         zxid: Zxid,
         compression: Compression,
     ) -> Result<Self, StoreError> {
-        Self::create_as("", disk, dir, zxid, compression)
+        Self::create_as("", SYNC_STEP, disk, dir, zxid, compression)
     }
 
     /// Like [`Self::create`], for a leader's snapshot. It has another temporary name, because the
@@ -216,11 +220,19 @@ impl SnapshotWriter {
         zxid: Zxid,
         compression: Compression,
     ) -> Result<Self, StoreError> {
-        Self::create_as("received-", disk, dir, zxid, compression)
+        Self::create_as(
+            "received-",
+            RECEIVED_SYNC_STEP,
+            disk,
+            dir,
+            zxid,
+            compression,
+        )
     }
 
     fn create_as(
         prefix: &str,
+        sync_step: u64,
         disk: Arc<dyn Disk>,
         dir: &Path,
         zxid: Zxid,
@@ -229,7 +241,11 @@ impl SnapshotWriter {
         let name = snapshot_name(zxid, compression);
         let path = dir.join(format!("{TEMPORARY_PREFIX}{prefix}{name}"));
         let file = disk.open(&path, OpenMode::Create).at("create", &path)?;
-        let file = Output::begin(disk.as_ref(), FileStream::new(file), zxid).at("write", &path)?;
+        let stream = FileStream {
+            sync_step,
+            ..FileStream::new(file)
+        };
+        let file = Output::begin(disk.as_ref(), stream, zxid).at("write", &path)?;
         let file = BufWriter::with_capacity(BUFFER, file);
         let out = match compression {
             Compression::Plain => Compressor::Plain(file),

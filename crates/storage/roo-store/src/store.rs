@@ -119,6 +119,15 @@ impl Store {
         self.last
     }
 
+    /// Whether this member has yet to adopt the epoch that it has accepted. It acknowledges no record
+    /// before that.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.state
+            .member
+            .is_some_and(|(_, it)| it.accepted > it.current)
+    }
+
     /// Whether this is a member of an ensemble that has no records, and hasn't adopted an epoch.
     #[must_use]
     pub fn is_empty_member(&self) -> bool {
@@ -197,11 +206,7 @@ impl Store {
         // Sync the mark once per new log. Otherwise a power failure could reset it to before that
         // log, and the loss of the whole file would go unnoticed. A learner that has yet to adopt
         // its epoch saves the mark then, before it acknowledges anything.
-        let is_adoption_due = self
-            .state
-            .member
-            .is_some_and(|(_, it)| it.accepted > it.current);
-        if is_new_log && !is_adoption_due {
+        if is_new_log && !self.is_catching_up() {
             self.file.sync(self.disk.as_ref())?;
         }
         self.check_in_debug_builds();

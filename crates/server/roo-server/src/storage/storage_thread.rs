@@ -1,6 +1,7 @@
 //! The thread that owns the log. It takes all waiting records, writes them together, syncs once,
 //! and reports how far the log is durable. It delays a sync to fill a batch only if the operator
-//! has configured that ([`GroupCommit`]). On a slow disk that can overlap syncs, helper threads run
+//! has configured that ([`GroupCommit`]), or while a learner catches up.
+//! On a slow disk that can overlap syncs, helper threads run
 //! them while this thread writes the next batch. While the thread is idle, [`Storage`] lets a
 //! caller write a few records itself.
 
@@ -180,7 +181,11 @@ impl Storage {
                 self.queue.take(Duration::ZERO, &mut more);
                 batch.append(&mut more);
             }
-            while let Some(wait) = syncer.sync_delay(last_sync, &batch) {
+            let mut catch_up_deadline = None;
+            while let Some(wait) = syncer
+                .sync_delay(last_sync, &batch)
+                .or_else(|| syncer.catch_up_delay(&mut catch_up_deadline, &batch))
+            {
                 self.queue.take(wait, &mut more);
                 if more.is_empty() {
                     break;
@@ -233,6 +238,8 @@ struct LogSyncer {
     overlap: Overlap,
     /// How long it takes to write and sync a group.
     sync_time: RecentMedian,
+    /// How long it last took to make an epoch durable, which is one sync.
+    epoch_sync_time: Duration,
     unwritten_bytes: Arc<AtomicUsize>,
     /// The last sync took no longer than [`limits::QUICK_SYNC`].
     is_quick: bool,
@@ -253,6 +260,7 @@ impl LogSyncer {
             idle_threads: Vec::new(),
             overlap: Overlap::default(),
             sync_time: RecentMedian::default(),
+            epoch_sync_time: Duration::ZERO,
             unwritten_bytes: Arc::default(),
             is_quick: true,
             shared,
@@ -271,6 +279,25 @@ impl LogSyncer {
         let records = batch.iter().filter(is_record).count();
         let wait = self.group_commit.sync_delay(last_sync.elapsed(), records);
         wait.filter(|_| !stops)
+    }
+
+    /// How long a learner that is catching up waits for the rest of its leader's records, which would
+    /// otherwise need another sync. In total, that's half a sync at most.
+    fn catch_up_delay(
+        &self,
+        deadline: &mut Option<Instant>,
+        batch: &[StorageInput],
+    ) -> Option<Duration> {
+        if !self.worker.is_catching_up() || !matches!(batch.last(), Some(Job::Append { .. })) {
+            return None;
+        }
+        let now = Instant::now();
+        let deadline = deadline.get_or_insert(now + self.epoch_sync_time / 2);
+        Some(
+            deadline
+                .checked_duration_since(now)?
+                .min(self.epoch_sync_time / 10),
+        )
     }
 
     /// Takes over a batch of jobs, and measures how long its records have waited.
@@ -316,12 +343,15 @@ impl LogSyncer {
 
     /// Executes a job other than a record, and reports its result. Breaks if the thread must stop.
     fn execute(&mut self, job: StorageInput) -> ControlFlow<()> {
+        let began = Instant::now();
         let completion = or_abort(self.worker.execute(job, &mut self.host));
         self.publish_health();
         match completion {
             Some(Completion::Event(event)) => {
                 if let roo_zab::Event::SnapshotInstalled { zxid, .. } = event {
                     self.note_durable(zxid);
+                } else if let roo_zab::Event::EpochDurable { .. } = event {
+                    self.epoch_sync_time = began.elapsed();
                 }
                 self.shared.inbox.push(Input::Event(Event::Zab(event)));
             }

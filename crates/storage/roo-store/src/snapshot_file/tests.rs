@@ -170,3 +170,18 @@ fn a_discarded_snapshot_leaves_a_received_one_with_the_same_zxid_alone() {
     let file = received.finish(Trailer::default()).unwrap();
     assert!(looks_complete(&disk, &file).unwrap());
 }
+
+#[test]
+fn a_leaders_snapshot_is_not_synced_in_small_steps() {
+    let (disk, dir) = (SimDisk::new(), Path::new("/d"));
+    disk.create_dir_all(dir).unwrap();
+    let before = disk.sequential_syncs();
+    let mut writer =
+        SnapshotWriter::create_received(Arc::new(disk.clone()), dir, Zxid(1), Compression::Plain)
+            .unwrap();
+    for _ in 0..4 {
+        writer.write(&vec![1; 1 << 20]).unwrap();
+    }
+    writer.finish(Trailer::default()).unwrap();
+    assert_eq!(disk.sequential_syncs() - before, 2);
+}
