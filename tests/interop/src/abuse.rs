@@ -150,7 +150,10 @@ const ABUSES: &[Abuse] = &[
     by_few("multiRead", 128, memory::multi_read),
     by_few("entries for auth", 128, memory::auth_entries),
     by_few("deaf to sasl", 256, memory::deaf_sasl),
-    by_few("long watches", 192, memory::long_watches),
+    Abuse {
+        line: "memoryLimitBytes=335544320",
+        ..by_few("long watches", 192, memory::long_watches)
+    },
     Abuse {
         line: SHORT_HANDSHAKE_TIMEOUT,
         ..by_few("half a TLS hello", 128, handshakes::halves)

@@ -46,6 +46,13 @@ impl Memory {
         self.limit / 4 * 3
     }
 
+    /// Bytes that the watches of one connection may take. That's less than the share of all
+    /// connections, so that a single client gets an error instead of being closed.
+    #[must_use]
+    pub fn max_watch_bytes(&self) -> usize {
+        usize::try_from(self.limit / 5).unwrap_or(usize::MAX)
+    }
+
     /// How many bytes of committed records may wait for a leader's disk: the quarter of the limit that
     /// the tree can't take, but between 64 MiB and 2 GiB.
     #[must_use]

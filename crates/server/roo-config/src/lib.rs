@@ -273,9 +273,6 @@ settings! {
         /// Replies and watch events in bytes that a client may leave unread before its connection is
         /// closed. 0 means no limit.
         "connectionWriteQueueMaxBytes".reloading() => connection_write_queue_max_bytes: usize = 268435456, ceiling;
-        /// Bytes that the watches of one connection may take: 64 each, and the path. Further ones
-        /// fail with THROTTLEDOP. 0 means no limit.
-        "connectionWatchesMaxBytes" => connection_watches_max_bytes: usize = 67108864, ceiling;
         /// Memory in bytes for the latest changes, from which reconnecting clients get the events of
         /// their persistent watches, and from which the change feed is served. At most a
         /// twentieth of `memoryLimitBytes` is used. 0 turns both off.

@@ -223,7 +223,7 @@ counters! {
     limit identities,
     /// Reads refused because of multiRead.maxOps, multiRead.maxResponseBytes or keeperExtensions.maxExaminedNodes.
     limit large_reads,
-    /// Watches refused because of connectionWatchesMaxBytes.
+    /// Watches refused because a connection's watches take a fifth of memoryLimitBytes.
     limit watches,
     /// Connections closed because too much data was waiting for their thread.
     limit mailbox,

@@ -44,7 +44,7 @@ pub(super) fn report_read(
 
 /// Reports a connection that has too many watches.
 pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
-    let text = "refused a watch: the client's watches exceed connectionWatchesMaxBytes";
+    let text = "refused a watch: the client's watches exceed a fifth of memoryLimitBytes";
     warn(&shared.clients.warnings.watches, conn, now, text);
 }
 

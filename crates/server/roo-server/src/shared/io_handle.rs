@@ -9,6 +9,7 @@ use std::sync::mpsc::Sender;
 use mio::Waker;
 use mio::net::TcpStream;
 use parking_lot::Mutex;
+use roo_base::memory::Memory;
 use roo_config::ServerConfig;
 use roo_config::port::Port;
 use roo_proto::acl::Id;
@@ -246,7 +247,9 @@ impl IoHandle {
     pub fn new(waker: Waker, config: &ServerConfig) -> Self {
         Self {
             shared: Mutex::new(IoShared {
-                watches: WatchTable::with_limit(config.connection_watches_max_bytes),
+                watches: WatchTable::with_limit(
+                    Memory::new(config.memory_limit_bytes).max_watch_bytes(),
+                ),
                 ..IoShared::default()
             }),
             max_outbox_bytes: config.io_thread_queue_max_bytes,

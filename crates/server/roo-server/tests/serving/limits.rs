@@ -26,14 +26,14 @@ fn the_size_of_a_multi_read_is_limited() {
 
 #[test]
 fn the_watches_of_a_connection_are_limited() {
-    let (_server, address) = serve(|config| config.connection_watches_max_bytes = 100);
+    let (_server, address) = serve(|config| config.memory_limit_bytes = 500);
     let mut client = session(address);
 
     assert_eq!(watch(&mut client, "/a"), code::NO_NODE);
     assert_eq!(watch(&mut client, "/b"), code::THROTTLED_OP);
     assert_eq!(watch(&mut client, "/a"), code::NO_NODE, "it has this one");
     wait_for(address, "roo_watches", |n| n == 1);
-    await_log("connectionWatchesMaxBytes");
+    await_log("a fifth of memoryLimitBytes");
 }
 
 #[test]

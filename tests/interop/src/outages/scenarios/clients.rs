@@ -64,7 +64,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "many-watches",
         description: "a client watches 85,000 paths of 800 bytes",
         script: many_watches,
-        is_open: true,
         ..BUSY
     },
     Scenario {
