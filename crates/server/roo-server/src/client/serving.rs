@@ -163,7 +163,7 @@ impl Round<'_> {
                 self.reply_to_word(slot, conn, word, rest);
                 return bytes.len();
             }
-            let packet = match frame::front(rest, self.config.jute_max_buffer) {
+            let packet = match frame::front(rest, self.max_packet_bytes(conn)) {
                 FrameStatus::Packet(packet) => packet,
                 FrameStatus::Incomplete { .. } => break,
                 FrameStatus::BadLength(length) => {
@@ -200,6 +200,18 @@ impl Round<'_> {
         conn.read_index.consume(at);
         self.record_wait_latency(waited_ms, replies);
         at
+    }
+
+    // Compat: C-350 Apache ZooKeeper accepts a handshake as long as any request.
+    fn max_packet_bytes(&self, conn: &Connection) -> usize {
+        /// A real handshake has 45 bytes. Connections that never finish a long one must not take
+        /// the memory of clients with a session.
+        const MAX_HANDSHAKE_BYTES: usize = 4096;
+        if conn.phase == Phase::AwaitHandshake {
+            MAX_HANDSHAKE_BYTES.min(self.config.jute_max_buffer)
+        } else {
+            self.config.jute_max_buffer
+        }
     }
 
     /// Checks that the server's lease from the leader allows serving the connection's input.

@@ -72,3 +72,12 @@ fn the_number_of_subtrees_with_rates_is_limited() {
     wait_for(address, "roo_tenant_subtrees", |n| n == 1);
     await_log("maxTenantSubtrees");
 }
+
+#[test]
+fn a_long_handshake_is_refused_before_it_arrives() {
+    let (_server, address) = serve(|_| {});
+    let mut stranger = wire::Client::open(address).unwrap();
+    stranger.send_raw(&1_000_000_i32.to_be_bytes());
+    wait_for(address, "roo_jute_max_buffer", |n| n == 1);
+    assert!(stranger.receive().unwrap().is_none());
+}

@@ -1,5 +1,7 @@
 //! Clients that come close to a limit or a throttle, or cause much work.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -64,6 +66,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "many-watches",
         description: "a client watches 85,000 paths of 800 bytes",
         script: many_watches,
+        ..BUSY
+    },
+    Scenario {
+        name: "long-handshakes",
+        description: "with little memory, 58 connections leave a first packet of 1 MB unfinished",
+        script: long_handshakes,
+        settings: &[SMALL_MEMORY[0], "maxClientCnxns=0"],
         ..BUSY
     },
     Scenario {
@@ -179,5 +188,29 @@ fn many_watches(trial: &mut Trial) -> Result<()> {
     let codes = pipeline(&mut trial.session(leader)?, op::EXISTS, &requests)?;
     let refused = codes.iter().filter(|it| **it != code::NO_NODE).count();
     trial.require(refused == 0, format!("{refused} watches are refused"));
+    Ok(())
+}
+
+fn long_handshakes(trial: &mut Trial) -> Result<()> {
+    let leader = trial.begin()?;
+    // Its watches make this the connection with the most memory.
+    let mut watcher = trial.session(leader)?;
+    let watch = |number| wire::read_and_watch(&format!("/{number:0800}"));
+    pipeline(
+        &mut watcher,
+        op::EXISTS,
+        &Vec::from_iter((0..3000).map(watch)),
+    )?;
+    let packet = [&1_000_000_i32.to_be_bytes()[..], &vec![0; 999_000]].concat();
+    let mut strangers = Vec::new();
+    for _ in 0..58 {
+        let mut stream = TcpStream::connect(trial.address(leader))?;
+        stream.set_write_timeout(Some(MAX_PAUSE))?;
+        // The server may close the connection.
+        let _ = stream.write_all(&packet);
+        strangers.push(stream);
+    }
+    pause(Duration::from_secs(1));
+    trial.dropped += usize::from(watcher.exists("/").is_err());
     Ok(())
 }
