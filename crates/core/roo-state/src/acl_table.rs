@@ -55,7 +55,7 @@ pub struct AclTable {
 }
 
 /// The approximate memory for a list in bytes.
-fn bytes_of(list: &[Acl]) -> u64 {
+pub(crate) fn bytes_of(list: &[Acl]) -> u64 {
     /// The size of an entry without its strings, including its share of an `AclIndex`.
     const ENTRY_BYTES: usize = 120;
     let entry = |acl: &Acl| ENTRY_BYTES + acl.id.scheme.len() + acl.id.id.len();
@@ -169,6 +169,11 @@ impl AclTable {
             let entry = entry.as_ref()?;
             (entry.references > 0).then_some(AclId(id))
         })
+    }
+
+    /// Whether an equal list is interned.
+    pub(crate) fn contains(&self, list: &[Acl]) -> bool {
+        self.by_list.contains_key(list)
     }
 
     /// Whether only one node has this ACL.

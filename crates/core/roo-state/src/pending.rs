@@ -37,6 +37,13 @@ impl PendingAcl {
     pub(crate) fn new(list: &Arc<[Acl]>) -> Self {
         Self::New(Arc::clone(list), AclIndex::build(list).map(Arc::new))
     }
+
+    pub(crate) fn list<'a>(&'a self, state: &'a State) -> &'a [Acl] {
+        match self {
+            Self::Stored(id) => state.tree.acls.list(*id),
+            Self::New(list, _) => list,
+        }
+    }
 }
 
 /// A node with all pending changes.

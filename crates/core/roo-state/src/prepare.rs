@@ -19,12 +19,12 @@ use roo_proto::stat::{StatPersisted, version_after};
 use roo_proto::txn::{CreateTxn, DIGEST_VERSION, NEXT_CVERSION, Txn, TxnDigest, TxnHeader};
 
 use crate::access::{self, Providers};
-use crate::digest;
 use crate::pending::{AppliedNode, Overlay, PendingAcl, PendingNode, parent_of};
 use crate::quota::usage::Usage;
 use crate::quota::{self, QuotaOp};
 use crate::state::State;
 use crate::tree::{NodeId, NodeKind, kind_of};
+use crate::{acl_table, digest};
 
 mod keeper;
 
@@ -543,6 +543,9 @@ impl Preparer<'_> {
         let mut node = self.node(path)?;
         self.check_permission(&node, PERM_ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
+        if self.enlarges_acl_table(&node.acl, &acl) {
+            self.check_memory_limit()?;
+        }
         node.stat.aversion = version;
         node.acl = PendingAcl::new(&acl);
         self.overlay.stage(path, Some(node));
@@ -551,6 +554,20 @@ impl Preparer<'_> {
             acl,
             version,
         })
+    }
+
+    /// Whether replacing a node's ACL may take more memory. Nodes share equal ACLs, so even a
+    /// shorter one can.
+    fn enlarges_acl_table(&self, old: &PendingAcl, new: &[roo_proto::acl::Acl]) -> bool {
+        let acls = &self.state.tree.acls;
+        let frees_old = matches!(*old, PendingAcl::Stored(id) if acls.has_single_reference(id));
+        let freed_bytes = if frees_old {
+            acl_table::bytes_of(old.list(self.state))
+        } else {
+            0
+        };
+        // An operator may have to open a node before it can be deleted.
+        new != &**acls.open_list() && !acls.contains(new) && acl_table::bytes_of(new) > freed_bytes
     }
 
     fn check(&self, path: &str, version: i32) -> CheckResult<Txn> {

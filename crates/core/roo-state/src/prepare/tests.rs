@@ -536,6 +536,45 @@ fn a_tree_over_the_memory_limit_can_only_shrink() {
     fixture.settle();
 }
 
+/// Gives `perms` to the fixture's address, in an ACL with `others` more entries.
+fn set_acl(path: &str, perms: i32, others: u8) -> Request<'_> {
+    let entry = |host| RequestAcl {
+        perms,
+        scheme: Some("ip".into()),
+        id: Some(format!("127.0.0.{host}").into()),
+    };
+    Request::SetAcl {
+        path: Some(path.into()),
+        acl: Some((1..=others + 1).map(entry).collect()),
+        version: -1,
+    }
+}
+
+#[test]
+fn over_the_memory_limit_only_acls_that_take_no_more_memory_can_be_set() {
+    let mut fixture = Fixture::new(Rules::default());
+    for (path, others) in [("/a", 5), ("/b", 5), ("/c", 3)] {
+        fixture.ask(&create(path, 0));
+        fixture.ask(&set_acl(path, PERM_ALL, others));
+    }
+    fixture.settle();
+    fixture.rules.max_tree_bytes = 0;
+    let (ok, refused) = (ErrorCode::OK, ErrorCode::THROTTLED_OP);
+    for (path, others, expected) in [
+        ("/c", 4, refused),
+        ("/a", 1, refused),
+        ("/c", 2, ok),
+        ("/c", 5, ok),
+    ] {
+        assert_eq!(
+            fixture.ask(&set_acl(path, PERM_ALL, others)),
+            expected,
+            "{path} {others}"
+        );
+        fixture.settle();
+    }
+}
+
 #[test]
 fn neither_short_memory_nor_a_quota_refuses_a_change_of_the_ensemble() {
     let mut fixture = Fixture::new(Rules {
