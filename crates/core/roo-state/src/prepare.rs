@@ -27,6 +27,9 @@ use crate::tree::{NodeId, NodeKind, kind_of};
 use crate::{acl_table, digest};
 
 mod keeper;
+mod permission_cache;
+
+use permission_cache::PermissionCache;
 
 /// The configuration for writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,6 +175,7 @@ fn prepare_checked(
         ids,
         body,
         scan_budget: MAX_SCANNED_NODES,
+        permissions: PermissionCache::default(),
     };
     // Compat: C-81 a transaction that is too long is refused before it reaches any log.
     let checked = check(&mut preparer).and_then(|txn| {
@@ -241,6 +245,7 @@ struct Preparer<'a> {
     body: &'a Bytes,
     /// How many more nodes this request may examine for recursive deletions.
     scan_budget: usize,
+    permissions: PermissionCache,
 }
 
 /// The initial [`Preparer::scan_budget`]. It's more than any transaction could delete.
@@ -264,7 +269,7 @@ impl Preparer<'_> {
     }
 
     fn check_permission(&self, node: &PendingNode, perms: i32) -> CheckResult<()> {
-        if node.permits(self.state, perms, self.ids) {
+        if self.permissions.permits(self.state, node, perms, self.ids) {
             Ok(())
         } else {
             Err(ErrorCode::NO_AUTH)

@@ -576,6 +576,25 @@ fn over_the_memory_limit_only_acls_that_take_no_more_memory_can_be_set() {
 }
 
 #[test]
+fn a_cached_permission_covers_no_other_permission_or_acl() {
+    let mut fixture = Fixture::new(Rules::default());
+    let nodes = [("/stored", PERM_READ), ("/pending", PERM_WRITE)];
+    for (path, perms) in nodes {
+        fixture.settle();
+        fixture.ask(&create(path, 0));
+        fixture.ask(&set_acl(path, perms, 0));
+    }
+    let (cache, state) = (PermissionCache::default(), &fixture.state);
+    let ids = alloc::vec![Id::new("ip", "127.0.0.1"); 10];
+    for (path, granted) in nodes.repeat(2) {
+        let node = fixture.overlay.node(state, path).unwrap();
+        for perms in [PERM_READ, PERM_WRITE] {
+            assert_eq!(cache.permits(state, &node, perms, &ids), perms == granted);
+        }
+    }
+}
+
+#[test]
 fn neither_short_memory_nor_a_quota_refuses_a_change_of_the_ensemble() {
     let mut fixture = Fixture::new(Rules {
         enforce_quota: true,

@@ -76,6 +76,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..BUSY
     },
     Scenario {
+        name: "many-checks",
+        description: "a client with 1,000 identities sends a multi of 55,000 checks",
+        script: many_checks,
+        is_open: true,
+        ..BUSY
+    },
+    Scenario {
         name: "long-ephemerals",
         description: "with little memory, a session ends with 990 ephemerals below a 300 KB name",
         script: long_ephemerals,
@@ -212,5 +219,30 @@ fn long_handshakes(trial: &mut Trial) -> Result<()> {
     }
     pause(Duration::from_secs(1));
     trial.dropped += usize::from(watcher.exists("/").is_err());
+    Ok(())
+}
+
+fn many_checks(trial: &mut Trial) -> Result<()> {
+    let leader = trial.begin()?;
+    let mut session = trial.session(trial.cluster.others(leader)[0])?;
+    // The client's own entry comes last, and the ACL is too short to be indexed.
+    let others = Vec::from_iter((0..15).map(|number| format!("v{number:04}:{:028}", 0)));
+    let mut acl = Vec::from_iter(others.iter().map(|id| (31, "digest", id.as_str())));
+    acl.push((31, "auth", ""));
+    session.auth("digest", "owner:x")?;
+    session.call_ok(
+        "create the node",
+        op::CREATE,
+        &wire::create_with_acl("/a", b"", &acl, 0),
+    )?;
+    for number in 1..1000 {
+        session.auth("digest", &format!("u{number:04}:x"))?;
+    }
+    // A check has the same fields as a delete.
+    let request = wire::multi(&vec![(op::CHECK, wire::delete("/a")); 55_000]);
+    let is_answered = session
+        .call(op::MULTI, &request)
+        .is_ok_and(|it| it.error == 0);
+    trial.require(is_answered, "the multi fails");
     Ok(())
 }
