@@ -70,6 +70,8 @@ struct Startup<'a> {
     /// Whether the files may have been copied one by one while a server was writing them. The marks in
     /// `roo.state` can then be ahead of the logs, although the original has lost nothing.
     is_live_copy: bool,
+    /// Whether the server that wrote `roo.state` stopped cleanly.
+    was_closed: bool,
     /// The durable mark as it was read.
     stored_mark: Zxid,
     plan: StartPlan,
@@ -105,6 +107,7 @@ impl<'a> Startup<'a> {
             settings,
             has_state,
             is_live_copy: plan.is_copy && !was_closed,
+            was_closed,
             stored_mark: state.durable_mark,
             state,
             plan,
@@ -372,8 +375,11 @@ impl<'a> Startup<'a> {
             .max(stored.accepted)
             .max(last.epoch());
         let current = read(EpochFile::Current)?;
-        // The marks in an outdated `roo.state` can't prove that the log is complete.
-        if accepted > stored.accepted || current > stored.current {
+        // The marks in an outdated `roo.state` can't prove that the log is complete. But records of a
+        // later epoch after a clean stop show that Apache's server has taken over, and its
+        // directories are trusted without marks.
+        let is_taken_over = self.was_closed && last.epoch() > stored.accepted;
+        if (accepted > stored.accepted || current > stored.current) && !is_taken_over {
             let what = "the epochs are ahead of roo.state: another program has used the directory, \
                         or one of these files is wrong";
             self.add_recovery_reason(Cause::Outdated, dir.clone(), what);

@@ -671,20 +671,26 @@ fn a_directory_of_version_0_3_0_opens_without_a_recovery() {
 }
 
 #[test]
-fn a_member_keeps_what_another_program_has_added_but_is_recovering() {
-    let disk = disk_of(MEMBER);
-    let epochs = Epochs {
-        accepted: 3,
-        current: 3,
-    };
-    epoch_file::store_both(&disk, &path(""), epochs).unwrap();
-    let (mut log, zxid) = (log_writer(&disk, &path(""), 512), Zxid::new(3, 1));
-    log.append(zxid, &record(zxid.0, b"")).unwrap();
-    log.sync().unwrap();
-    let server = Server::on(&disk, MEMBER);
-    assert_eq!(server.cause(), Some(Cause::Outdated));
-    assert_eq!((server.store.last(), server.opened.epochs), (zxid, epochs));
-    assert_eq!(server.store.health().findings, []);
+fn a_member_keeps_what_another_program_has_added_but_only_trusts_it_after_a_clean_stop() {
+    for (was_closed, cause) in [(false, Some(Cause::Outdated)), (true, None)] {
+        let disk = disk_of(MEMBER);
+        let mut last_run = Server::on(&disk, MEMBER);
+        if was_closed {
+            last_run.store.close().unwrap();
+        }
+        let epochs = Epochs {
+            accepted: 3,
+            current: 3,
+        };
+        epoch_file::store_both(&disk, &path(""), epochs).unwrap();
+        let (mut log, zxid) = (log_writer(&disk, &path(""), 512), Zxid::new(3, 1));
+        log.append(zxid, &record(zxid.0, b"")).unwrap();
+        log.sync().unwrap();
+        let server = Server::on(&disk, MEMBER);
+        assert_eq!(server.cause(), cause);
+        assert_eq!((server.store.last(), server.opened.epochs), (zxid, epochs));
+        assert_eq!(server.store.health().findings, []);
+    }
 }
 
 #[test]
