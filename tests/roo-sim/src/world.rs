@@ -226,8 +226,8 @@ pub struct World {
     /// Whether emptied servers have begun a second history; see [`crate::lost_majority`]. The checkers
     /// that assume a single history are off then.
     pub has_two_histories: bool,
-    /// Whether a quorum has needed a voter with the file `initialize`. No server can then tell an
-    /// uncommitted end of its log from lost writes.
+    /// Whether a quorum has needed an empty voter that has the file `initialize`, or sends Apache's
+    /// packets. No server can then tell an uncommitted end of its log from lost writes.
     has_trusted_empty_voter: bool,
     /// Whether clients have stopped sending requests.
     pub is_quiet: bool,

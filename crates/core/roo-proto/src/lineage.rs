@@ -38,7 +38,7 @@ pub struct EpochStart {
 pub enum Branch {
     /// The servers had no data.
     FirstStart,
-    /// The quorum needed an empty voter, which the file `initialize` had declared new.
+    /// The quorum needed an empty voter, which had the file `initialize` or runs Apache ZooKeeper.
     EmptyVoter,
     /// No voter could prove that its files were complete, as after a restore from backups.
     Restore,

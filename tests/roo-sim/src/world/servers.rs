@@ -324,8 +324,9 @@ impl World {
             }
             FileEffect::StageLineage(ref lineage) => {
                 let branch = lineage.last_branch().and_then(|it| it.branch);
-                self.has_trusted_empty_voter |=
-                    self.options.are_marked_new && branch == Some(Branch::EmptyVoter);
+                self.has_trusted_empty_voter |= (self.options.are_marked_new
+                    || self.options.apache_links > 0)
+                    && branch == Some(Branch::EmptyVoter);
             }
             FileEffect::ExpectSnapshot { ancestry, .. }
                 if ancestry.diverged_after().is_some() && !self.has_two_histories =>
