@@ -24,6 +24,7 @@ use roo_store::log::pending_sync::{FinishedSync, PendingSync};
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use roo_store::store::Store;
 use roo_zab::effect::FileEffect;
+use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 use thiserror::Error;
 
@@ -257,6 +258,7 @@ impl StorageWorker {
             if is_syncing && !jobs.is_empty() {
                 return Ok(Step::AwaitSyncs);
             }
+            self.stage_ensemble_for_epoch(jobs);
             return Ok(jobs.pop_front().map_or(Step::Idle, Step::Execute));
         }
         self.store.write()?;
@@ -272,6 +274,30 @@ impl StorageWorker {
         } else {
             Step::Sync(self.unsynced)
         })
+    }
+
+    /// Lets a proposed ensemble become durable together with the current epoch that follows it. That
+    /// saves the first election two syncs. A dynamic configuration must still be written first.
+    fn stage_ensemble_for_epoch<S>(&self, jobs: &mut VecDeque<Job<S>>) {
+        let mut writes = jobs
+            .iter()
+            .skip(1)
+            .filter(|it| !matches!(it, Job::File(FileEffect::StageLineage(_))));
+        if let Some(Job::File(FileEffect::PersistNextEnsemble { ensemble })) = jobs.front()
+            && let Some(Job::File(FileEffect::PersistEpoch { which, .. })) = writes.next()
+            && *which == EpochKind::Current
+            && self
+                .config
+                .member
+                .as_ref()
+                .is_some_and(|it| !it.reconfig_enabled)
+        {
+            let proposed = Some(Ensemble::clone(ensemble));
+            self.store
+                .meta()
+                .change(|it| it.cluster.ensembles.proposed = proposed);
+            jobs.pop_front();
+        }
     }
 
     fn has_room_in_batch(&self) -> bool {
