@@ -230,8 +230,18 @@ impl Replica {
                 return;
             }
         };
+        let logged = crate::peer_message::ensemble_of(&txn);
         let origin = self.serve_up_to(state, &header, &txn, deliveries);
         self.apply(state, header, txn, digest, origin, deliveries);
+        // A clone ignores the reconfigurations that it has inherited. Its clients must not see them
+        // either, or they would move to the original's servers.
+        if let Some(logged) = logged
+            && let Some(own) = self.zab().map(|zab| zab.recorded_ensemble())
+            && (proposal.ensemble.is_none() || logged.version < own.version)
+            && logged.endpoints().is_disjoint(&own.endpoints())
+        {
+            update_config_node(state, own, deliveries);
+        }
     }
 
     /// If a transaction answers the oldest forwarded request (it can't answer a later one),
