@@ -195,15 +195,23 @@ fn a_failed_overlapping_sync_acknowledges_nothing_and_stops_the_server() {
     let server = Server::start(command);
 
     let tasks = format!("/proc/{}/task", server.id());
-    let names = std::sync::Mutex::new(String::new());
+    let address = server.address;
     let breaks = || {
-        let tasks = fs::read_dir(&tasks).unwrap().flatten();
-        let read = tasks.filter_map(|task| fs::read_to_string(task.path().join("comm")).ok());
-        names.lock().unwrap().extend(read);
+        // The other clients may write in step, so that no write arrives during a sync.
+        let [mut first, mut second] = [(); 2].map(|()| Session::open(address).unwrap());
+        await_true("two syncs overlap", || {
+            first.send(1, op::SET_DATA, &wire::set("/", b"")).unwrap();
+            second.exists("/").unwrap();
+            second.set("/", b"").unwrap();
+            first.receive(1).unwrap();
+            let tasks = fs::read_dir(&tasks).unwrap().flatten();
+            let mut names =
+                tasks.filter_map(|task| fs::read_to_string(task.path().join("comm")).ok());
+            names.any(|name| name.contains("roo-sync-0"))
+        });
         fs::write(&from, "").unwrap();
     };
     let acknowledged = write_until_it_ends(server.address, Some(&breaks));
-    assert!(names.lock().unwrap().contains("roo-sync-0"));
     assert_clear_end(&server.ended(), &["sync", "Input/output error"]);
     assert_eq!(acknowledged.len(), CLIENTS * 20);
     assert_nothing_is_missing(dir.path(), &acknowledged);
