@@ -3,7 +3,7 @@
 //!
 //! Then the operator corrects the lists, and restores a quorum of the first ensemble from before the
 //! changes, as copies or as snapshots of their volumes. These servers must catch up, and never elect
-//! a leader of their own.
+//! a leader of their own. That includes a former only voter that still has its old list.
 
 use std::sync::Arc;
 
@@ -116,6 +116,7 @@ fn restore(world: &mut World, backups: Vec<SimDisk>, voters: &[ServerId]) {
         world.start(server);
     }
     run_until(world, "the election", |world| world.leader().is_some());
+    let keeps_old_list = backups.len() == 1 && world.rng.chance(500);
     for (server, disk) in backups.into_iter().enumerate() {
         let is_copy = world.rng.chance(500);
         if is_copy {
@@ -123,7 +124,9 @@ fn restore(world: &mut World, backups: Vec<SimDisk>, voters: &[ServerId]) {
         }
         let process = &mut world.servers[server];
         process.storage.host.disk = disk;
-        process.storage.host.configured = Arc::clone(&list);
+        if !keeps_old_list {
+            process.storage.host.configured = Arc::clone(&list);
+        }
         (process.health.is_damaged, process.health.is_rolled_back) = (true, !is_copy);
     }
 }

@@ -347,6 +347,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         heartbeat_timeout_ms: options.heartbeat_timeout_ms(),
         priority: options.priority(me),
         finalize_wait_ms: options.finalize_wait_ms,
+        sole_voter_wait_ms: options.delay_max_us * 3 / 1000 + 2,
         min_notification_ms: options.min_notification_ms,
         max_notification_ms: options.max_notification_ms,
         connect_retry_ms: options.connect_retry_ms,

@@ -111,6 +111,7 @@ fn zab(me: ServerId, listed: Option<Arc<Ensemble>>) -> Zab {
         heartbeat_timeout_ms: 5000,
         priority: 1,
         finalize_wait_ms: 200,
+        sole_voter_wait_ms: 0,
         min_notification_ms: 200,
         max_notification_ms: 60_000,
         connect_retry_ms: 100,

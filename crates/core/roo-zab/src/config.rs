@@ -31,6 +31,9 @@ pub struct Config {
     /// How long a server with a winning vote waits for a better one, unless all other voters agree
     /// or are unreachable. Java: `FastLeaderElection.finalizeWait`.
     pub finalize_wait_ms: u64,
+    /// How long after its start a server that is a quorum alone waits before it leads. If its files
+    /// are from before the ensemble grew, the other servers must have time to dial it.
+    pub sole_voter_wait_ms: u64,
     /// Shortest interval between repeated notifications (`fastleader.minNotificationInterval`).
     pub min_notification_ms: u64,
     /// Longest interval between repeated notifications (`fastleader.maxNotificationInterval`).

@@ -445,6 +445,12 @@ impl Election {
             self.finish_at = None;
             return None;
         }
+        let running_ms = server.now.millis_since(server.started_at);
+        let wait_ms = server.config.sole_voter_wait_ms.saturating_sub(running_ms);
+        if wait_ms > 0 && server.membership.is_sole_voter() {
+            self.finish_at = Some(server.in_ms(wait_ms));
+            return None;
+        }
         let mut others = server.membership.other_voters().into_iter();
         if others.all(|id| agrees(id) || server.connectivity.is_absent(id)) {
             return Some(self.result());

@@ -175,6 +175,11 @@ impl Membership {
             .all(|ensemble| quorum::is_quorum(ensemble, &has))
     }
 
+    /// Whether this server needs no other one for a quorum.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.has_quorum(|id| id == self.me)
+    }
+
     /// Whether a server votes in the active or the proposed ensemble.
     pub(crate) fn is_voter(&self, id: ServerId) -> bool {
         self.ensembles().any(|ensemble| ensemble.is_voter(id))

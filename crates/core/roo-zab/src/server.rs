@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
@@ -154,6 +155,16 @@ impl Server {
                 witnessed,
             }));
         }
+    }
+
+    /// Whether `ensemble`, which is active on another server, shows that this sole voter's files are
+    /// old. No change can be committed without it, so it must have had the record.
+    pub(crate) fn has_forgotten(&self, ensemble: &Ensemble) -> bool {
+        self.membership.is_sole_voter()
+            && !self.log.is_forced
+            && ensemble.members.contains_key(&self.me())
+            && ensemble.version > self.membership.latest().version
+            && Position::of(Zxid(ensemble.version)) > self.log.position()
     }
 
     /// Whether this server has a history of its own, or has adopted a leader's.

@@ -134,7 +134,7 @@ impl Zab {
 
     /// Starts the first election.
     pub fn start(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.server.now = now;
+        (self.server.now, self.server.started_at) = (now, now);
         self.server.forget_unlogged_ensemble(effects);
         self.start_role_if_drained(effects);
     }
@@ -386,6 +386,15 @@ impl Zab {
         if from == self.server.me() {
             return NextRole::Stay;
         }
+        let (server, ensemble) = (&mut self.server, &notification.ensemble);
+        if matches!(self.role_state, RoleState::Looking) && server.has_forgotten(ensemble) {
+            let until = server.in_ticks(server.config.init_limit);
+            server
+                .membership
+                .adopt_unconfirmed(ensemble, until, effects);
+            let position = Position::of(Zxid(ensemble.version));
+            return self.begin_recovery(Cause::Rollback, position, effects);
+        }
         if is_announcement(&notification) {
             if let RoleState::Leading(leader) = &mut self.role_state {
                 leader.on_announcement(from, self.server.now);
@@ -453,6 +462,9 @@ impl Zab {
         if !matches!(self.role_state, RoleState::Draining { .. }) {
             self.election
                 .on_reachable(peer, state, &self.server, effects);
+        }
+        if let RoleState::Leading(leader) = &self.role_state {
+            leader.on_reachable(peer, &self.server, effects);
         }
         self.reconsider(effects);
     }

@@ -35,6 +35,7 @@ pub use error::StartError;
 pub use events::{
     ClientPortNumbers, ClusterId, LinkGone, PeerEvent, PeerEvents, Permit, RefusalReason,
 };
+pub use limits::BACK_OFF_MAX;
 pub use links::PeerLinks;
 pub use parameters::{BindAttempts, Joiners, Listen, Parameters};
 pub use tls::PeerTls;

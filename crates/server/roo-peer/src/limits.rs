@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The first pause between attempts to dial a peer for notifications. It doubles each time.
 pub(crate) const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 /// The longest pause between attempts to dial a peer for notifications.
-pub(crate) const BACK_OFF_MAX: Duration = Duration::from_secs(1);
+pub const BACK_OFF_MAX: Duration = Duration::from_secs(1);
 /// How long a closed link may take to send its remaining messages.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest time between two calls of `PeerEvents::on_receiving` for a link.

@@ -44,6 +44,22 @@ pub(crate) fn is_announcement(notification: &Notification) -> bool {
     notification.state == PeerState::Leading && notification.vote.leader == NO_VOTE
 }
 
+fn announcement(to: ServerId, server: &Server) -> Effect {
+    let notification = Notification {
+        vote: Vote {
+            leader: NO_VOTE,
+            ..server.vote
+        },
+        round: server.vote_round,
+        state: PeerState::Leading,
+        ensemble: Arc::clone(&server.membership.active),
+        highest_known_position: None,
+        witnessed: Zxid::ZERO,
+        report: None,
+    };
+    Effect::Link(LinkEffect::Notify { to, notification })
+}
+
 impl Leader {
     pub(crate) fn on_announcement(&mut self, from: ServerId, now: Time) {
         let claims = &mut self.rivals.claims;
@@ -68,20 +84,18 @@ impl Leader {
         });
         // This server's ensemble needn't contain its rival.
         recipients.extend(self.rivals.claims.keys());
-        for to in recipients {
-            let notification = Notification {
-                vote: Vote {
-                    leader: NO_VOTE,
-                    ..server.vote
-                },
-                round: server.vote_round,
-                state: PeerState::Leading,
-                ensemble: Arc::clone(&server.membership.active),
-                highest_known_position: None,
-                witnessed: Zxid::ZERO,
-                report: None,
-            };
-            effects.push(Effect::Link(LinkEffect::Notify { to, notification }));
+        effects.extend(recipients.into_iter().map(|to| announcement(to, server)));
+    }
+
+    /// Announces a changed ensemble to a member that may just have started. If it was the only voter
+    /// before, and has old files, it's about to lead.
+    pub(crate) fn on_reachable(&self, peer: ServerId, server: &Server, effects: &mut Vec<Effect>) {
+        let active = &server.membership.active;
+        if self.stage == LeaderStage::Broadcasting
+            && active.version > 0
+            && active.members.contains_key(&peer)
+        {
+            effects.push(announcement(peer, server));
         }
     }
 

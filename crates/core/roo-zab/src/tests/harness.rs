@@ -269,6 +269,7 @@ pub(crate) fn config(me: ServerId) -> Config {
         heartbeat_timeout_ms: 500,
         priority: 1,
         finalize_wait_ms: 200,
+        sole_voter_wait_ms: 0,
         min_notification_ms: 200,
         max_notification_ms: 2_000,
         connect_retry_ms: 20,

@@ -25,6 +25,9 @@ use crate::start_error::StartError;
 /// How long a winning vote waits for a better one, in ms. Java waits 200.
 const FINALIZE_WAIT_MS: u64 = 50;
 
+/// The longest pause between two attempts to dial a member, plus time for the handshake, in ms.
+const SOLE_VOTER_WAIT_MS: u64 = roo_peer::BACK_OFF_MAX.as_secs() * 1000 + 250;
+
 /// Bytes of committed transactions kept in memory for learners that reconnect.
 const COMMIT_LOG_BYTES: usize = 64 * 1024 * 1024;
 
@@ -76,6 +79,7 @@ pub fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
         heartbeat_timeout_ms: member.heartbeat_timeout_ms,
         priority: member.leader_priority,
         finalize_wait_ms: FINALIZE_WAIT_MS,
+        sole_voter_wait_ms: SOLE_VOTER_WAIT_MS,
         min_notification_ms: member.min_notification_interval_ms,
         max_notification_ms: member.max_notification_interval_ms,
         connect_retry_ms: member.leader_connect_delay_during_retry_ms,

@@ -94,6 +94,18 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..ONE_VOTER
     },
     Scenario {
+        name: "old-list",
+        description: "the former only voter is restored with its old `zoo.cfg`, and can be reached",
+        script: |trial| restore_with_old_list(trial, Files),
+        ..ONE_VOTER
+    },
+    Scenario {
+        name: "old-list-volume",
+        description: "the same with a volume snapshot",
+        script: |trial| restore_with_old_list(trial, Volume),
+        ..ONE_VOTER
+    },
+    Scenario {
         name: "late-return",
         description: "two servers go on from old copies, then the third returns with later writes",
         script: |trial| late_return(trial, Files),
@@ -227,7 +239,8 @@ fn restore_all(trial: &mut Trial, backup: Backup) -> Result<()> {
     restart_and_check(trial, &ids)
 }
 
-fn restore_one(trial: &mut Trial, backup: Backup) -> Result<()> {
+/// Backs up server 1, grows the ensemble to three if necessary, writes, and restores the backup.
+fn go_back(trial: &mut Trial, backup: Backup) -> Result<()> {
     create_nodes(trial, 1, "old-")?;
     backup.take(trial, &[1])?;
     if trial.scenario.servers == 1 {
@@ -241,7 +254,24 @@ fn restore_one(trial: &mut Trial, backup: Backup) -> Result<()> {
     write_nodes(trial)?;
     stop(trial, &[1])?;
     trial.cluster.await_leader()?;
-    backup.restore(trial, &[1])?;
+    backup.restore(trial, &[1])
+}
+
+fn restore_with_old_list(trial: &mut Trial, backup: Backup) -> Result<()> {
+    let list = trial.cluster.member(1).list.clone();
+    go_back(trial, backup)?;
+    let member = trial.cluster.member_mut(1);
+    member.list = list;
+    member.configure(trial.scenario.settings)?;
+    // The others dial it less often by then.
+    pause(SETTLING_TIME);
+    start(trial, &[1])?;
+    check_catches_up(trial, 1)?;
+    check_nodes(trial, &[2, 3])
+}
+
+fn restore_one(trial: &mut Trial, backup: Backup) -> Result<()> {
+    go_back(trial, backup)?;
     trial.cluster.network.drop_between(&[1], &[2, 3])?;
     start(trial, &[1])?;
     let leads = serves_within(trial, 1, REFUSAL_TIME);
