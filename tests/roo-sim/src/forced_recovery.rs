@@ -69,7 +69,8 @@ fn strike(world: &mut World) -> (Vec<usize>, Vec<usize>) {
     (present, absent)
 }
 
-fn start(world: &mut World, server: usize) {
+/// Starts a server that was meant to stay down.
+pub(crate) fn start(world: &mut World, server: usize) {
     world.servers[server].back_at = 0;
     world.start(server);
 }

@@ -11,6 +11,7 @@
 //! its options to its verdict; [`slow`], runs in which everything is slow and nothing is broken;
 //! [`forced_recovery`], runs in which an operator gives up servers and writes;
 //! [`lost_majority`], runs in which emptied servers begin a second history;
+//! [`operator`], runs with a random sequence of restores and moves;
 //! [`members`], runs with `roo member` and with restores from before it;
 //! [`users`], processes that run the real client; [`recipes`], what they do with it, and its
 //! checkers; [`injected_bugs`], known bugs that must be found; [`traces`], runs for the specification.
@@ -27,6 +28,7 @@ pub mod invariants;
 pub mod lost_majority;
 pub mod members;
 pub mod network;
+pub mod operator;
 pub mod options;
 pub mod oracle;
 pub mod process;

@@ -173,7 +173,7 @@ fn check(world: &mut World, old: &[Entry], new: &[Entry]) {
 }
 
 /// The transactions in the directories that raise the alert about lost writes.
-fn lost_entries(disk: &SimDisk) -> Vec<Entry> {
+pub(crate) fn lost_entries(disk: &SimDisk) -> Vec<Entry> {
     let mut entries = Vec::new();
     for dir in &lost_directories(disk, &data_dir().logs) {
         for snapshot in list_snapshots(disk, dir).unwrap_or_default() {

@@ -13,7 +13,7 @@ use clap::Parser;
 use roo_sim::options::Options;
 use roo_sim::run::{Verdict, run};
 use roo_sim::world::Counts;
-use roo_sim::{forced_recovery, lost_majority, members, recipes};
+use roo_sim::{forced_recovery, lost_majority, members, operator, recipes};
 
 /// Runs seeds of the simulator
 #[derive(Parser)]
@@ -63,6 +63,9 @@ struct Arguments {
     /// Let two reset servers begin a second history, and check that the third keeps the first
     #[arg(long)]
     lost_majority: bool,
+    /// Restore, move and empty directories, and follow the advice of `roo status`
+    #[arg(long)]
+    operator: bool,
     /// Lose servers and logs, and check that one `roo recover` keeps the best history
     #[arg(long)]
     forced_recovery: bool,
@@ -102,6 +105,7 @@ impl Arguments {
         let modes = [
             (self.recipes, " --recipes"),
             (self.members, " --members"),
+            (self.operator, " --operator"),
             (self.slow, " --slow"),
             (self.lost_majority, " --lost-majority"),
             (self.forced_recovery, " --forced-recovery"),
@@ -231,6 +235,9 @@ fn run_seed(
     }
     if arguments.slow {
         return roo_sim::slow::run(seed, arguments.verbose);
+    }
+    if arguments.operator {
+        return operator::run(operator::options(seed), arguments.verbose);
     }
     if arguments.members {
         return members::run(members::options(seed), arguments.verbose);

@@ -216,6 +216,11 @@ impl Storage {
         self.unwritten_bytes = 0;
     }
 
+    /// What a running member's store knows about its history.
+    pub fn known_history(&mut self) -> Option<roo_store::salvage::KnownHistory> {
+        self.worker.as_mut()?.store().known_history()
+    }
+
     /// Starts a process on this disk.
     pub fn start(
         &mut self,

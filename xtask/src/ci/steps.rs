@@ -261,6 +261,7 @@ fn simulation(size: Size) -> Result<()> {
     crate::sim(&["--standalone", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--forced-recovery", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--lost-majority", "--seed", "1", "--seeds", "100"])?;
+    crate::sim(&["--operator", "--seed", "1", "--seeds", "100"])?;
     crate::sim(&["--members", "--seed", "1", "--seeds", "50"])?;
     crate::sim(&["--injected-bugs", "--check"])
 }

@@ -458,13 +458,14 @@ impl Zab {
 
     fn on_reachable(&mut self, peer: ServerId, connect_ms: u64, effects: &mut Vec<Effect>) {
         self.server.connectivity.on_reachable(peer, connect_ms);
+        // This comes first, because the transport may only send the latest notification.
+        if let RoleState::Leading(leader) = &self.role_state {
+            leader.on_reachable(peer, &self.server, effects);
+        }
         let state = self.state();
         if !matches!(self.role_state, RoleState::Draining { .. }) {
             self.election
                 .on_reachable(peer, state, &self.server, effects);
-        }
-        if let RoleState::Leading(leader) = &self.role_state {
-            leader.on_reachable(peer, &self.server, effects);
         }
         self.reconsider(effects);
     }

@@ -10,6 +10,7 @@
 //! - [`membership`][]: the ensemble in which a server starts
 //! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
 //! - [`cluster_id`][]: tells this ensemble's history from unrelated ones
+//! - [`diagnosis`][]: why an election waits
 //! - [`worker`][]: executes storage jobs
 //! - [`cleanup`][]: removes old files, and reports those that were moved aside
 //! - [`outbox`][]: collects the replica's messages and jobs, and holds back proposals for as long as
@@ -19,6 +20,7 @@ pub mod cleanup;
 pub mod clones;
 pub mod cluster_id;
 pub mod config;
+pub mod diagnosis;
 mod error;
 pub mod group_commit;
 pub mod membership;

@@ -8,8 +8,8 @@ use roo_base::log_limiter::LogLimiter;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::recovery::Cause;
 use roo_replica::Role;
-use roo_status::waiting::{Voters, Waiting};
-use roo_zab::status::{Phase, Status};
+use roo_status::waiting::Waiting;
+use roo_zab::status::Status;
 
 use crate::admin::Admin;
 
@@ -167,32 +167,16 @@ fn warning_text(
 }
 
 impl Admin {
-    /// Describes what the election is waiting for, if recovering voters are the reason why there is
-    /// no leader.
+    /// See [`roo_node::diagnosis::election_wait_reason`].
     pub(super) fn election_wait_reason(&self, zab: &Status) -> Option<Waiting> {
         let me = self.config.ensemble.as_ref()?.me;
         let ensemble = self.shared.ensemble.active.lock().clone();
-        let mut missing = BTreeSet::from_iter(zab.missing_voters.iter().copied());
-        // The election still counts voters that took part and have stopped since. Treat them as
-        // missing.
         let peers = self.shared.ensemble.peers.lock();
         let unreachable = peers
             .iter()
             .filter(|(_, it)| matches!(it.reachable, Some((false, _))));
-        missing.extend(unreachable.filter_map(|(id, _)| id));
-        drop(peers);
-        missing.retain(|id| ensemble.is_voter(*id));
-        let own = zab.recovering.map(|it| (me, it.highest_known_position));
-        let recovering = zab.recovering_voters.iter().copied().chain(own).collect();
-        let offered = ensemble
-            .is_voter(zab.vote.leader)
-            .then(|| zab.vote.position());
-        let voters = Voters {
-            missing,
-            recovering,
-            candidate_position: offered,
-        };
-        Waiting::diagnose(&ensemble, voters).filter(|_| zab.phase == Phase::AwaitVotes)
+        let unreachable = unreachable.filter_map(|(id, _)| id);
+        roo_node::diagnosis::election_wait_reason(me, &ensemble, zab, unreachable)
     }
 }
 
