@@ -21,7 +21,7 @@ use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::message::{LinkId, Message, Proposal};
 
 /// The backlog of unsynced records is measured in chunks of this many bytes.
-const CHUNK_BYTES: usize = 8 << 20;
+const CHUNK_BYTES: usize = 2 << 20;
 
 /// This server's history and epochs.
 #[derive(Clone, Debug)]
@@ -200,8 +200,8 @@ impl Log {
             self.last()
         );
         self.partial_chunk_bytes += proposal.txn.len();
-        if self.partial_chunk_bytes >= CHUNK_BYTES {
-            self.partial_chunk_bytes = 0;
+        while self.partial_chunk_bytes >= CHUNK_BYTES {
+            self.partial_chunk_bytes -= CHUNK_BYTES;
             self.unsynced_chunk_ends.push_back(proposal.zxid);
         }
         self.window.push(proposal.clone());

@@ -265,7 +265,7 @@ impl ClusterIdTracker {
             is_original: false,
             ..ids.own
         });
-        if !ids.own.is_settled || ids.leader.is_some_and(|it| ids.is_unrelated(it)) {
+        if !ids.own.is_settled || theirs.id != ids.own.id {
             self.set_own_id(&mut ids, theirs);
         }
     }
