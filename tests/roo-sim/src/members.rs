@@ -117,6 +117,7 @@ fn restore(world: &mut World, backups: Vec<SimDisk>, voters: &[ServerId]) {
     }
     run_until(world, "the election", |world| world.leader().is_some());
     let keeps_old_list = backups.len() == 1 && world.rng.chance(500);
+    let restored = backups.len();
     for (server, disk) in backups.into_iter().enumerate() {
         let is_copy = world.rng.chance(500);
         if is_copy {
@@ -128,6 +129,15 @@ fn restore(world: &mut World, backups: Vec<SimDisk>, voters: &[ServerId]) {
             process.storage.host.configured = Arc::clone(&list);
         }
         (process.health.is_damaged, process.health.is_rolled_back) = (true, !is_copy);
+    }
+    if !keeps_old_list && world.rng.chance(500) {
+        // With the others down, only the list tells the restored servers to wait.
+        for server in restored..world.servers.len() {
+            world.crash(server);
+            world.servers[server].back_at = u64::MAX;
+        }
+        (0..restored).for_each(|server| crate::forced_recovery::start(world, server));
+        world.run_until(world.now + 3_000 * world.options.init_limit * world.options.tick_ms);
     }
 }
 

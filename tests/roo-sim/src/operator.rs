@@ -232,7 +232,8 @@ impl Operator {
             if world.leader().is_some() {
                 return;
             }
-            let server = world.rng.index(world.servers.len());
+            let present = (0..world.servers.len()).filter(|at| world.servers[*at].is_up());
+            let server = world.rng.pick(&Vec::from_iter(present));
             if salvage::run(world) {
                 continue;
             }
