@@ -265,6 +265,10 @@ tests:
         values: '0+100x30'
       - series: 'roo_replica_delay_seconds{instance="zk1"}'
         values: '0x10 15+15x10'
+      - series: 'roo_znode_memory_bytes{instance="zk1"}'
+        values: '70x10 80x10'
+      - series: 'roo_znode_memory_limit_bytes{instance="zk1"}'
+        values: '100x20'
       - series: 'roo_memory_writes_refused{instance="zk1"}'
         values: '0x10 7x10'
       - series: 'roo_audit_writes_refused{instance="zk2"}'
@@ -301,6 +305,15 @@ tests:
             exp_annotations:
               summary: The server zk2 refuses writes.
               runbook: *refused
+      - alertname: RooKeeperMemoryAlmostFull
+        eval_time: 9m
+      - alertname: RooKeeperMemoryAlmostFull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1}
+            exp_annotations:
+              summary: The znodes on zk1 use 80% of their memory.
+              runbook: operations/alerts.html#rookeepermemoryalmostfull
       - alertname: RooKeeperAuditLinesLost
         eval_time: 12m
         exp_alerts:

@@ -171,6 +171,14 @@ groups:
           summary: The server {{ $labels.instance }} has stopped ordering writes.
           runbook: operations/alerts.html#rookeeperstuck
 
+      - alert: RooKeeperMemoryAlmostFull
+        expr: roo_znode_memory_bytes / roo_znode_memory_limit_bytes > 0.75
+        labels:
+          severity: warning
+        annotations:
+          summary: The znodes on {{ $labels.instance }} use {{ $value | humanizePercentage }} of their memory.
+          runbook: operations/alerts.html#rookeepermemoryalmostfull
+
       - alert: RooKeeperWritesRefused
         expr: |
           increase(roo_memory_writes_refused[5m]) > 0

@@ -12,6 +12,7 @@ mod chart;
 mod clickhouse;
 mod clients;
 mod console;
+mod cost;
 mod counter;
 mod diff;
 mod digests;
@@ -68,6 +69,8 @@ enum Command {
     Clients(clients::ClientsArgs),
     /// Use the web console in a real browser, while servers die.
     Console(console::ConsoleArgs),
+    /// Search for requests that cost a server too much memory or time.
+    Cost(cost::CostArgs),
     /// Run random operations on RooKeeper and Apache ZooKeeper, and compare all replies.
     Diff(diff::DiffArgs),
     /// Damage each file of a server in each way, and check that no acknowledged write is lost.
@@ -131,6 +134,7 @@ fn run() -> Result<()> {
         Command::Clickhouse(arguments) => clickhouse::run(&arguments),
         Command::Clients(arguments) => clients::run(&arguments),
         Command::Console(arguments) => console::run(&arguments),
+        Command::Cost(arguments) => cost::run(&arguments),
         Command::Diff(arguments) => diff::run(&arguments),
         Command::DiskFaults(arguments) => disk_faults::run(&arguments),
         Command::EnsembleErrors(arguments) => ensemble_errors::run(&arguments),

@@ -51,8 +51,11 @@ pub(crate) struct OutagesArgs {
     /// Run this many random schedules of slow disks, slow links, pauses and CPU quotas
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["scenarios", "update"])]
     random: Option<u64>,
-    /// The seed of the first random schedule; by default a new one
-    #[arg(long, requires = "random")]
+    /// Let random hostile clients attack RooKeeper's servers with little memory for this long
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["scenarios", "update", "random"])]
+    hostile: Option<u64>,
+    /// The seed of the first random schedule, or of the hostile clients; by default a new one
+    #[arg(long)]
     seed: Option<u64>,
     /// Cause no failure, and check that RooKeeper holds no election for this long
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["scenarios", "server", "jobs", "update", "random"])]
@@ -72,8 +75,11 @@ fn scenario_names() -> PossibleValuesParser {
 
 impl OutagesArgs {
     fn chosen(&self) -> Vec<Scenario> {
+        let first = self.seed.unwrap_or_else(roo_testkit::random::fresh_seed);
+        if let Some(seconds) = self.hostile {
+            return vec![scenarios::hostile(first, Duration::from_secs(seconds))];
+        }
         if let Some(count) = self.random {
-            let first = self.seed.unwrap_or_else(roo_testkit::random::fresh_seed);
             return (first..first + count).map(scenarios::random).collect();
         }
         let names = &self.scenarios;

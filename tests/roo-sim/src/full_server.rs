@@ -196,7 +196,7 @@ pub fn rebuild(
                 header.zxid
             ));
         }
-        let mut effect = TxnEffect::new(&header, op, applied.error);
+        let mut effect = TxnEffect::new(&header, op, applied.first_error());
         changes.retain(is_of_clients);
         effect.changes = changes.iter().map(|c| changed(&state, c)).collect();
         effect.digest = (checks_digests && !changes.is_empty()).then(|| state.digest());
@@ -580,9 +580,9 @@ impl Deliveries for Sink<'_> {
             .fire(zxid, change, |conn| conns.contains_key(&conn));
         self.watches.fire(
             change,
-            &mut |WatcherId(number), event: EventType, path: &str, _: AclId| {
-                let conn = ConnId(u64::from(number));
-                if conns.contains_key(&conn) {
+            &mut |watchers, event: EventType, path: &str, _: AclId| {
+                let all = watchers.iter().map(|it| ConnId(it.0.into()));
+                for conn in all.filter(|it| conns.contains_key(it)) {
                     let mut out = Vec::new();
                     reply::watch_event(&mut out, zxid, event, path);
                     acts.push(Action::ToClient(conn, out));

@@ -120,7 +120,7 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         ),
         ErrorKind::QuotaExceeded => format!(
             "this would exceed a hard quota on {path} or a node above it; listquota PATH shows \
-             quotas"
+             quotas. When memory is short, names, ACLs and all data count too"
         ),
         _ => return None,
     })

@@ -372,7 +372,7 @@ impl Error {
             ErrorKind::NewConfigNoQuorum => f.write_str(
                 "no quorum of the new ensemble is connected and in sync; start the new servers first",
             ),
-            ErrorKind::Throttled => f.write_str("the server is overloaded; try again later"),
+            ErrorKind::Throttled => f.write_str("the server is overloaded, or its memory or a tenant's limit is used up; its log says which"),
             ErrorKind::Unimplemented => {
                 f.write_str("the server does not support the operation, or has it disabled")
             }

@@ -59,6 +59,7 @@ pub struct ServerStatus {
     pub is_disk_full: bool,
     /// The days until the log disk is full, extrapolated from the last day's growth.
     pub disk_days: Option<u64>,
+    pub tree_memory: Option<TreeMemory>,
     /// The remaining validity of the client port's certificate.
     pub client_certificate_ms: Option<u64>,
     /// The remaining validity of the peer port's certificate.
@@ -156,6 +157,22 @@ pub struct Latency {
 pub struct Disk {
     pub free_bytes: u64,
     pub total_bytes: u64,
+}
+
+/// The memory of the znodes and their ACLs, and their share of `memoryLimitBytes`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TreeMemory {
+    pub used_bytes: u64,
+    pub limit_bytes: u64,
+}
+
+impl TreeMemory {
+    /// Whether over three quarters are used.
+    #[must_use]
+    pub const fn is_almost_full(&self) -> bool {
+        self.used_bytes > self.limit_bytes / 4 * 3
+    }
 }
 
 /// The status of the continuous backup. It omits the reason for a failure, because the status needs

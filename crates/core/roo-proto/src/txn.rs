@@ -201,9 +201,21 @@ impl Txn {
                 Self::CloseSession { paths } => {
                     paths.iter().flatten().map(|path| 4 + text(path)).sum()
                 }
-                Self::Multi(txns) => txns.iter().map(Self::size_bound).sum(),
+                Self::Multi(txns) => txns.iter().map(Self::size_bound_in_multi).sum(),
                 Self::CreateSession { .. } | Self::Error(_) => 0,
             }
+    }
+
+    /// Like [`Self::size_bound`], for a part of a multi, which has no header and no digest of its own.
+    #[must_use]
+    pub fn size_bound_in_multi(&self) -> usize {
+        // Its type, its length and its fixed-size fields.
+        let is_small = matches!(
+            self,
+            Self::Check { .. } | Self::Delete { .. } | Self::SetData { .. } | Self::Error(_)
+        );
+        let fixed = if is_small { 20 } else { 32 };
+        self.size_bound() - Self::OVERHEAD + fixed
     }
 
     /// Encodes the body, without its type.

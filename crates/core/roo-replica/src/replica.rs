@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_state::progress::Progress;
 use roo_state::state::{Change, State};
 use roo_zab::message::LinkId;
 use roo_zab::{Message, Zab};
@@ -49,6 +50,8 @@ pub struct Replica {
     pub(crate) snapshots: VecDeque<(LinkId, Zxid)>,
     /// A reusable buffer for the changes of the transaction that is being applied.
     pub(crate) changes: Vec<Change>,
+    /// The end of a large session, while it is being applied.
+    ending: Option<Box<commit::EndingSession>>,
     /// The last epoch in which this server was a leader or a learner.
     epoch: u32,
 }
@@ -100,6 +103,7 @@ impl Replica {
             left_at_pause: None,
             snapshots: VecDeque::new(),
             changes: Vec::new(),
+            ending: None,
             epoch: 0,
         }
     }
@@ -108,6 +112,12 @@ impl Replica {
     /// server that is restarted regularly might never take one.
     pub const fn count_replayed(&mut self, records: u64, bytes: u64, logs: usize) {
         self.server.snapshotting.set_replayed(records, bytes, logs);
+    }
+
+    /// Sets what is told that long work goes on, while a member sends no heartbeats. Call it before
+    /// [`Self::start`].
+    pub fn set_progress(&mut self, progress: Progress) {
+        self.server.progress = progress;
     }
 
     /// Starts looking for a leader. Does nothing without an ensemble.
@@ -149,6 +159,9 @@ impl Replica {
         self.ready.shrink_to(2 * self.ready.len());
         server.in_flight.shrink_to(2 * server.in_flight.len());
         self.changes.shrink_to_fit();
+        if let Some(proposer) = self.role_state.proposer_mut() {
+            proposer.overlay.shrink();
+        }
         server.zab_effects.shrink_to_fit();
         if let Some(zab) = &mut server.zab {
             zab.shrink_buffers();
@@ -246,7 +259,10 @@ impl Replica {
     /// Whether [`Replica::commit`] may have something to do.
     #[must_use]
     pub fn can_commit(&self) -> bool {
-        self.head_is_ready() || !self.ready.is_empty() || !self.snapshots.is_empty()
+        self.ending.is_some()
+            || self.head_is_ready()
+            || !self.ready.is_empty()
+            || !self.snapshots.is_empty()
     }
 
     /// Handles an event. Only [`Replica::commit`] changes `state`.
@@ -278,7 +294,7 @@ impl Replica {
     }
 
     pub(crate) fn compare_digests(&mut self, state: &State) {
-        if self.server.digests.has_work() {
+        if self.server.digests.has_work() && !state.is_mid_transaction() {
             self.server.compare_digests(state);
             self.execute_zab();
         }

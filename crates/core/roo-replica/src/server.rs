@@ -10,6 +10,7 @@ use roo_proto::connect::ConnectResponse;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, WallTime, Zxid};
 use roo_proto::txn::{Txn, TxnDigest, TxnHeader};
+use roo_state::progress::Progress;
 use roo_state::state::State;
 use roo_zab::Zab;
 use roo_zab::effect::FileEffect;
@@ -141,6 +142,7 @@ pub(crate) struct Server {
     /// The rounds of linearizable reads, which wait for the leader's answers.
     pub(crate) rounds: Rounds,
     pub(crate) digests: Digests,
+    pub(crate) progress: Progress,
     /// Limits how long clients are served without hearing from a leader.
     ///
     /// Invariant: unlimited without an ensemble.
@@ -171,6 +173,7 @@ impl Server {
             snapshotting,
             rounds: Rounds::new(),
             digests: Digests::default(),
+            progress: Progress::default(),
             lease: Lease::UNLIMITED,
             resumed_at: Time(0),
             check_lease_at: Time(u64::MAX),

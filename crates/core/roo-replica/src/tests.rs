@@ -168,6 +168,10 @@ struct Clients {
 impl Deliveries for Clients {
     fn changed(&mut self, _: &State, _: Zxid, _: &Change) {}
 
+    fn ephemeral_deleted(&mut self, _: &State, _: &TxnHeader, _: &Change) {
+        self.applied += 1;
+    }
+
     fn reply(&mut self, _: ConnId, write: &mut dyn FnMut(&mut Vec<u8>)) {
         let mut out = Vec::new();
         write(&mut out);

@@ -54,14 +54,6 @@ pub struct AclTable {
     bytes: u64,
 }
 
-/// The approximate memory for a list in bytes.
-pub(crate) fn bytes_of(list: &[Acl]) -> u64 {
-    /// The size of an entry without its strings, including its share of an `AclIndex`.
-    const ENTRY_BYTES: usize = 120;
-    let entry = |acl: &Acl| ENTRY_BYTES + acl.id.scheme.len() + acl.id.id.len();
-    list.iter().map(entry).sum::<usize>() as u64
-}
-
 impl Default for AclTable {
     fn default() -> Self {
         let open: Arc<[Acl]> = [Acl::open()].into();
@@ -91,7 +83,7 @@ impl Entry {
         };
         let index = AclIndex::build(&list).map(Arc::new);
         Self {
-            bytes: bytes_of(&list),
+            bytes: crate::cost::of_acl(&list),
             list,
             key,
             references: 0,
@@ -148,6 +140,11 @@ impl AclTable {
         self.bytes
     }
 
+    /// The cost of one ACL in bytes.
+    pub(crate) fn cost(&self, id: AclId) -> u64 {
+        self.entry(id).map_or(0, |entry| entry.bytes)
+    }
+
     /// The number of interned ACLs, without the open one.
     pub(crate) fn len(&self) -> usize {
         self.entries.len() - self.free.len() - 1
@@ -171,9 +168,11 @@ impl AclTable {
         })
     }
 
-    /// Whether an equal list is interned.
-    pub(crate) fn contains(&self, list: &[Acl]) -> bool {
-        self.by_list.contains_key(list)
+    /// The interned list that equals `list`, if any.
+    pub(crate) fn interned(&self, list: &[Acl]) -> Option<&Arc<[Acl]>> {
+        self.by_list
+            .get_key_value(list)
+            .map(|(interned, _)| interned)
     }
 
     /// Whether only one node has this ACL.

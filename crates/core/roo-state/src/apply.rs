@@ -383,13 +383,34 @@ impl State {
         ephemeral_paths: Vec<String>,
         on_change: &mut ChangeSink<'_>,
     ) {
-        for path in ephemeral_paths {
+        self.delete_ephemerals(
+            session,
+            zxid,
+            &mut ephemeral_paths.into_iter(),
+            usize::MAX,
+            on_change,
+        );
+        self.sessions.remove(&session);
+        self.is_mid_transaction = false;
+    }
+
+    /// Does a part of the transaction `zxid`, which ends `session`: deletes up to `count` of the
+    /// session's nodes, beginning with the `listed` ones. The rest of that transaction must be applied next.
+    pub fn delete_ephemerals(
+        &mut self,
+        session: SessionId,
+        zxid: Zxid,
+        listed: &mut impl Iterator<Item = String>,
+        mut count: usize,
+        on_change: &mut ChangeSink<'_>,
+    ) {
+        self.is_mid_transaction = true;
+        for path in listed.take(count) {
+            count -= 1;
             // If the node doesn't exist, an earlier transaction has already deleted it.
             let _ = self.delete(path, zxid, op_code::DELETE, on_change);
         }
-        // Don't look up each node by its path: a session may own hundreds of thousands, and no
-        // writes are possible in the meantime.
-        for node in self.tree.take_ephemerals_of(session) {
+        for node in self.tree.take_first_ephemerals_of(session, count) {
             // In a damaged file, ephemeral nodes can have children, which are deleted together with
             // them.
             if let Some(parent) = self.tree.parent(node).filter(|_| self.tree.is_live(node.0)) {
@@ -400,7 +421,6 @@ impl State {
                 self.delete_node(zxid, parent, node, path, on_change);
             }
         }
-        self.sessions.remove(&session);
     }
 }
 

@@ -6,9 +6,10 @@
 //! - [`rules`][]: the settings
 //! - [`tree`] and [`acl_table`]: the znodes and their ACLs
 //! - [`state`][]: the tree and the sessions
-//! - [`access`], `permissions`, `acl_index` and `distinguished_name`: access control
+//! - [`access`], `permissions`, `acl_index`, [`id_index`] and `distinguished_name`: access control
 //! - [`prepare`] and [`pending`]: turning requests into transactions
 //! - [`apply`][]: applying transactions
+//! - `cost`: what data costs in memory; [`progress`][]: signs of life during long work
 //! - [`quota`] and [`expiry`]: quotas, containers and TTL nodes
 //! - [`read`] and [`listing`]: read requests
 //! - [`watch`][]: watches
@@ -25,13 +26,16 @@ mod acl_index;
 pub mod acl_table;
 pub mod apply;
 pub mod change_buffer;
+mod cost;
 mod digest;
 mod distinguished_name;
 pub mod expiry;
+pub mod id_index;
 pub mod listing;
 pub mod pending;
 mod permissions;
 pub mod prepare;
+pub mod progress;
 pub mod quota;
 pub mod read;
 pub mod rules;

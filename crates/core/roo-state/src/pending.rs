@@ -20,6 +20,7 @@ use crate::access;
 use crate::acl_index::AclIndex;
 use crate::acl_table::AclId;
 use crate::digest;
+use crate::progress::Progress;
 use crate::quota::usage::PendingUsage;
 use crate::state::State;
 use crate::tree::{NodeId, NodeKind, kind_of};
@@ -269,6 +270,13 @@ pub struct Overlay {
     pub may_overflow: bool,
     /// The quota usage of the pending changes.
     pub(crate) usage: PendingUsage,
+    /// What each transaction adds to the tree's cost, if anything.
+    growths: VecDeque<(Zxid, u64)>,
+    /// The sum of `growths`.
+    pub(crate) growth: u64,
+    /// What the current request adds to the tree's cost.
+    pub(crate) staged_growth: u64,
+    pub progress: Progress,
 }
 
 impl Overlay {
@@ -277,10 +285,19 @@ impl Overlay {
         self.nodes.len() + self.parents.len()
     }
 
+    /// Frees the capacity that large requests have left.
+    pub fn shrink(&mut self) {
+        self.nodes.shrink_to(2 * self.nodes.len());
+        self.order.shrink_to(2 * self.order.len());
+        self.parent_order.shrink_to_fit();
+        self.staged = StagedChanges::default();
+    }
+
     /// Removes all changes up to `zxid`, which has been applied.
     pub fn on_applied(&mut self, zxid: Zxid) {
         while self.ended.pop_front_if(|(at, _)| *at <= zxid).is_some() {}
         while let Some((at, id)) = self.parent_order.pop_front_if(|(at, _)| *at <= zxid) {
+            self.progress.step();
             if self
                 .parents
                 .get(&id)
@@ -290,6 +307,9 @@ impl Overlay {
             }
         }
         self.usage.on_applied(zxid);
+        while let Some((_, bytes)) = self.growths.pop_front_if(|(at, _)| *at <= zxid) {
+            self.growth -= bytes;
+        }
         while let Some((at, _)) = self.order.front()
             && *at <= zxid
             && let Some((at, path)) = self.order.pop_front()
@@ -386,6 +406,7 @@ impl Overlay {
         self.staged_parents.clear();
         self.usage.drop_stage();
         self.ending = None;
+        self.staged_growth = 0;
     }
 
     /// Turns the staged changes into pending changes of the transaction `zxid`.
@@ -421,12 +442,17 @@ impl Overlay {
             self.ended.push_back((zxid, session));
             self.commit_parents(state, zxid);
         }
+        if self.staged_growth > 0 {
+            self.growth += self.staged_growth;
+            self.growths.push_back((zxid, self.staged_growth));
+        }
         self.usage.commit_stage(zxid);
         self.drop_stage();
     }
 
     fn commit_parents(&mut self, state: &State, zxid: Zxid) {
         for (id, node, is_in_digest) in core::mem::take(&mut self.staged_parents) {
+            self.progress.step();
             let before = PreviousNode::by_id(state, &self.parents, id);
             let digest = if state.rules.digest && is_in_digest {
                 u64::from(before.digest_after(&node))
@@ -467,8 +493,11 @@ impl Overlay {
             !self.nodes.contains_key(path)
         };
         let owned = state.tree.ephemerals_of(session);
-        if self.nodes.is_empty() {
-            return owned.collect();
+
+        if self.nodes.len() < state.tree.count_ephemerals_of(session) {
+            let changed =
+                BTreeSet::from_iter(self.nodes.keys().filter_map(|path| state.tree.find(path)));
+            return owned.filter(|id| !changed.contains(id)).collect();
         }
         owned.filter(|id| is_unchanged(id)).collect()
     }

@@ -16,6 +16,16 @@ impl State {
             || self.check_with_rules(ids, |ids| self.tree.acls.permits(acl, perms, ids))
     }
 
+    /// [`AclId::OPEN`] if everybody may read a node with this ACL, and otherwise `acl`.
+    #[must_use]
+    pub fn acl_for_reading(&self, acl: AclId) -> AclId {
+        if self.rules.skip_acl || self.tree.acls.world_perms(acl) & PERM_READ != 0 {
+            AclId::OPEN
+        } else {
+            acl
+        }
+    }
+
     /// Like [`State::permits`], but `acl` refers to the change buffer's ACL table.
     pub(crate) fn permits_buffered(&self, acl: AclId, perms: i32, ids: &[Id]) -> bool {
         let acls = &self.change_buffer.acls;

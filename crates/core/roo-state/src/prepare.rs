@@ -19,14 +19,15 @@ use roo_proto::stat::{StatPersisted, version_after};
 use roo_proto::txn::{CreateTxn, DIGEST_VERSION, NEXT_CVERSION, Txn, TxnDigest, TxnHeader};
 
 use crate::access::{self, Providers};
+use crate::digest;
 use crate::pending::{AppliedNode, Overlay, PendingAcl, PendingNode, parent_of};
 use crate::quota::usage::Usage;
 use crate::quota::{self, QuotaOp};
 use crate::state::State;
 use crate::tree::{NodeId, NodeKind, kind_of};
-use crate::{acl_table, digest};
 
 mod keeper;
+mod memory_limit;
 mod permission_cache;
 
 use permission_cache::PermissionCache;
@@ -276,16 +277,6 @@ impl Preparer<'_> {
         }
     }
 
-    /// Refuses to make the tree larger if it already takes too much memory. Requests that make it
-    /// smaller still work.
-    fn check_memory_limit(&self) -> CheckResult<()> {
-        // Compat: C-134 Apache ZooKeeper grows until it runs out of memory.
-        if self.state.tree.memory() > self.rules.max_tree_bytes {
-            return Err(ErrorCode::THROTTLED_OP);
-        }
-        Ok(())
-    }
-
     /// The type of node to create, and whether its name gets a sequence number.
     ///
     /// The flags are Java's `CreateMode`: 0 persistent, 1 ephemeral, 2 persistent sequential, 3
@@ -347,7 +338,8 @@ impl Preparer<'_> {
         let op = QuotaOp::Create { bytes, ephemeral };
         quota::check_text(&full_path, create.data)?;
         quota::check(self.state, &self.overlay.usage, &full_path, op)?;
-        self.check_memory_limit()?;
+        let cost = crate::cost::of_nodes(1, ephemeral.into(), (full_path.len() + bytes) as u64);
+        self.reserve(&full_path, cost + memory_limit::acl_growth(&acl))?;
         // Compat: C-224 the counter wraps around, where Apache ZooKeeper's stays at `i32::MAX`.
         let next = parent.stat.cversion.wrapping_add(1);
         let overflows = next == i32::MIN && self.overlay.may_overflow;
@@ -396,7 +388,9 @@ impl Preparer<'_> {
             max_txn_bytes,
             ..
         } = *self.rules;
-        access::resolve(requested, self.ids, providers, max_txn_bytes).map(Arc::from)
+        let list = access::resolve(requested, self.ids, providers, max_txn_bytes)?;
+        let interned = self.state.tree.acls.interned(&list).cloned();
+        Ok(interned.unwrap_or_else(|| list.into()))
     }
 
     fn stage_new(
@@ -501,9 +495,7 @@ impl Preparer<'_> {
         quota::check_text(path, data)?;
         quota::check(self.state, &self.overlay.usage, path, op)?;
         let version = next_version(node.stat.version, version)?;
-        if new_bytes > node.data_length {
-            self.check_memory_limit()?;
-        }
+        self.reserve(path, self.data_growth(node.data_length, new_bytes))?;
         self.stage_usage(path, op.usage());
         self.stage_data(path, node, data, version);
         Ok(Txn::SetData {
@@ -548,9 +540,7 @@ impl Preparer<'_> {
         let mut node = self.node(path)?;
         self.check_permission(&node, PERM_ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
-        if self.enlarges_acl_table(&node.acl, &acl) {
-            self.check_memory_limit()?;
-        }
+        self.reserve(path, memory_limit::acl_growth(&acl))?;
         node.stat.aversion = version;
         node.acl = PendingAcl::new(&acl);
         self.overlay.stage(path, Some(node));
@@ -559,20 +549,6 @@ impl Preparer<'_> {
             acl,
             version,
         })
-    }
-
-    /// Whether replacing a node's ACL may take more memory. Nodes share equal ACLs, so even a
-    /// shorter one can.
-    fn enlarges_acl_table(&self, old: &PendingAcl, new: &[roo_proto::acl::Acl]) -> bool {
-        let acls = &self.state.tree.acls;
-        let frees_old = matches!(*old, PendingAcl::Stored(id) if acls.has_single_reference(id));
-        let freed_bytes = if frees_old {
-            acl_table::bytes_of(old.list(self.state))
-        } else {
-            0
-        };
-        // An operator may have to open a node before it can be deleted.
-        new != &**acls.open_list() && !acls.contains(new) && acl_table::bytes_of(new) > freed_bytes
     }
 
     fn check(&self, path: &str, version: i32) -> CheckResult<Txn> {
@@ -602,6 +578,7 @@ impl Preparer<'_> {
         // it.
         let mut budget = self.rules.max_txn_bytes;
         for op in ops {
+            self.overlay.progress.step();
             if failed {
                 txns.push(Txn::Error(ErrorCode::RUNTIME_INCONSISTENCY));
                 continue;
@@ -617,7 +594,7 @@ impl Preparer<'_> {
                 MultiOp::Check { path, version } => self.check(path, *version),
                 MultiOp::Keeper(op) => match self.keeper_op(op) {
                     Ok((changes, mark)) => {
-                        let bytes = changes.iter().map(Txn::size_bound).sum();
+                        let bytes = changes.iter().map(Txn::size_bound_in_multi).sum();
                         budget = budget.checked_sub(bytes).ok_or(ErrorCode::BAD_ARGUMENTS)?;
                         txns.extend(changes);
                         Ok(mark)
@@ -628,7 +605,7 @@ impl Preparer<'_> {
             txns.push(match checked {
                 Ok(txn) => {
                     budget = budget
-                        .checked_sub(txn.size_bound())
+                        .checked_sub(txn.size_bound_in_multi())
                         .ok_or(ErrorCode::BAD_ARGUMENTS)?;
                     txn
                 }
@@ -673,12 +650,14 @@ impl Preparer<'_> {
         let mut digests = 0_u64;
         let mut parents: BTreeMap<NodeId, u32> = BTreeMap::new();
         for node in nodes {
+            self.overlay.progress.step();
             digests = digests.wrapping_add(tree.digest_of(*node));
             if let Some(parent) = tree.parent(*node) {
                 *parents.entry(parent).or_default() += 1;
             }
         }
         for (id, deleted) in parents {
+            self.overlay.progress.step();
             let path = tree.path_of(id);
             if let Ok(mut parent) = self.node(&path) {
                 parent.children = parent.children.saturating_sub(deleted);

@@ -11,11 +11,12 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use roo_proto::acl::{Id, PERM_ALL};
+use roo_proto::acl::{PERM_ALL, PERM_READ};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::path;
 use roo_proto::quota::{BYTES, COUNT, ServiceLimits, StatsTrack, limits_path, stats_path};
 
+use crate::id_index::AclChecker;
 use crate::state::State;
 use crate::tree::{NodeKind, kind_of};
 use usage::{PendingUsage, Usage};
@@ -35,6 +36,7 @@ impl QuotaOp {
                 nodes: 1,
                 bytes: length(bytes),
                 ephemerals: i64::from(ephemeral),
+                cost: 0,
             },
             Self::SetData {
                 old_bytes,
@@ -201,7 +203,32 @@ pub(crate) fn check(
     Ok(())
 }
 
+/// What a node may cost besides its data, in bytes, before its tenant exceeds [`State::granted_cost`].
+const GRANTED_NODE_BYTES: u64 = 1024;
+
+/// What a client may do in a subtree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SubtreeAccess {
+    None,
+    ReadOnly,
+    Write,
+}
+
 impl State {
+    /// The memory in bytes that the hard limits of a quota stand for; `None` if it has none.
+    pub(crate) fn granted_cost(&self, prefix: &str) -> Option<u64> {
+        let limits = self.read_quota_node(&limits_path(prefix))?;
+        let nodes = u64::try_from(limits.count_hard_limit().max(limits.ephemerals())).ok();
+        let bytes = u64::try_from(limits.bytes_hard_limit()).ok();
+        nodes.or(bytes)?;
+        Some(
+            nodes
+                .unwrap_or(0)
+                .saturating_mul(GRANTED_NODE_BYTES)
+                .saturating_add(bytes.unwrap_or(0)),
+        )
+    }
+
     /// The path of the quota that limits `path`, if quotas are enforced.
     #[must_use]
     pub fn enforced_quota(&self, path: &str) -> Option<&Arc<str>> {
@@ -211,14 +238,29 @@ impl State {
         self.quotas.prefix_of(path)
     }
 
-    /// Whether an operation on `path` counts towards the [`ServiceLimits`] of the subtree `top`.
-    /// The client must have some permission on `top`, on the deepest existing node along `path`, or
-    /// on that node's parent. Otherwise unauthorised clients could use up the limits with refused
-    /// requests.
+    /// What a client may do on `top`, on the deepest existing node along `path`, or on that node's
+    /// parent. It decides whose [`ServiceLimits`] an operation on `path` counts towards, so that neither
+    /// strangers nor readers can use up those of the subtree's owner.
     #[must_use]
-    pub fn may_use_subtree(&self, top: &str, path: &str, ids: &[Id]) -> bool {
+    pub fn subtree_access(&self, top: &str, path: &str, client: &AclChecker<'_>) -> SubtreeAccess {
+        if self.permits_in_subtree(top, path, PERM_ALL & !PERM_READ, client) {
+            SubtreeAccess::Write
+        } else if self.permits_in_subtree(top, path, PERM_READ, client) {
+            SubtreeAccess::ReadOnly
+        } else {
+            SubtreeAccess::None
+        }
+    }
+
+    fn permits_in_subtree(
+        &self,
+        top: &str,
+        path: &str,
+        perms: i32,
+        client: &AclChecker<'_>,
+    ) -> bool {
         let tree = &self.tree;
-        let permits = |node| self.permits(tree.acl_id(node), PERM_ALL, ids);
+        let permits = |node| client.permits(tree.acl_id(node), perms);
         let Some(top_node) = tree.find(top).filter(|node| !permits(*node)) else {
             return true;
         };

@@ -15,6 +15,7 @@ use roo_proto::request::{MultiReadOp, NullableStr, Request, SetWatches};
 use alloc::vec::Vec;
 
 use crate::access;
+use crate::id_index::AclChecker;
 use crate::listing::EphemeralSearch;
 use crate::state::State;
 use crate::tree::{NodeId, Tree};
@@ -90,6 +91,7 @@ pub fn serve(
         state,
         watches,
         reader,
+        checker: AclChecker::new(state, reader.ids),
         scan_budget: state.rules.reads.max_examined,
     })
     .answer(request, out)
@@ -121,6 +123,7 @@ struct ReadContext<'a> {
     state: &'a State,
     watches: &'a mut WatchTable,
     reader: Reader<'a>,
+    checker: AclChecker<'a>,
     /// How many nodes the request may still examine without returning them.
     scan_budget: usize,
 }
@@ -228,7 +231,7 @@ impl ReadContext<'_> {
 
     fn check_read_permission(&self, node: NodeId) -> Result<(), ErrorCode> {
         let acl = self.state.tree.acl_id(node);
-        if self.state.permits(acl, PERM_READ, self.reader.ids) {
+        if self.checker.permits(acl, PERM_READ) {
             Ok(())
         } else {
             Err(ErrorCode::NO_AUTH)
@@ -322,9 +325,12 @@ impl ReadContext<'_> {
                         self.state.tree.stat(node).encode(out);
                     } else {
                         // As in Java, the list's length prefix doesn't count towards the limit.
-                        let names = out.len() + size_of::<i32>();
-                        put_children(&self.state.tree, node, out);
-                        spend(out.len() - names)?;
+                        jute::put_count(out, self.state.tree.num_children(node) as usize);
+                        for name in self.state.tree.children(node) {
+                            let before = out.len();
+                            jute::put_string(out, name);
+                            spend(out.len() - before)?;
+                        }
                     }
                 }
             }
@@ -452,6 +458,7 @@ fn set_watches(
     triggered: &registration::Triggered,
     out: &mut Vec<u8>,
 ) -> Result<bool, ErrorCode> {
+    let checker = AclChecker::new(state, reader.ids);
     let relative = request.relative_zxid;
     let tree = &state.tree;
     let data_changed = |node: Option<NodeId>| match node {
@@ -482,7 +489,7 @@ fn set_watches(
                 continue;
             }
             let node = tree.find(path);
-            let may_read = |node| state.permits(tree.acl_id(node), PERM_READ, reader.ids);
+            let may_read = |node| checker.permits(tree.acl_id(node), PERM_READ);
             // Compat: C-272 without READ the watch is always set, or checkWatches would show
             // whether the node has changed.
             if let Some(event) = missed(node).filter(|_| node.is_none_or(may_read)) {

@@ -69,6 +69,15 @@ impl State {
         target_bytes: usize,
         out: &mut Vec<u8>,
     ) -> bool {
+        if let Some(piece) = self
+            .tree
+            .snapshot
+            .as_mut()
+            .and_then(SnapshotCursor::take_piece)
+        {
+            out.extend_from_slice(&piece);
+            return false;
+        }
         let Some(mut cursor) = self.tree.snapshot.take() else {
             return true;
         };

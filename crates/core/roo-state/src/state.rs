@@ -66,6 +66,21 @@ pub struct AppliedTxn {
     pub outcome: Outcome,
 }
 
+impl AppliedTxn {
+    /// `OK`, or why the request or an operation of its multi was refused.
+    #[must_use]
+    pub fn first_error(&self) -> ErrorCode {
+        let Outcome::Multi(results) = &self.outcome else {
+            return self.error;
+        };
+        let mut errors = results.iter().filter_map(|it| it.as_ref().err());
+        errors
+            .find(|it| **it != ErrorCode::OK)
+            .copied()
+            .unwrap_or(self.error)
+    }
+}
+
 /// The result for the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -97,6 +112,8 @@ pub struct State {
     pub(crate) sessions: BTreeMap<SessionId, i32>,
     pub(crate) quotas: Quotas,
     pub(crate) change_buffer: ChangeBuffer,
+    /// See [`State::is_mid_transaction`].
+    pub(crate) is_mid_transaction: bool,
     last_zxid: Zxid,
     digests: VecDeque<(Zxid, u64)>,
 }
@@ -118,6 +135,7 @@ impl State {
             sessions: BTreeMap::new(),
             quotas: Quotas::default(),
             change_buffer: ChangeBuffer::default(),
+            is_mid_transaction: false,
             last_zxid: Zxid::ZERO,
             digests: VecDeque::new(),
         }
@@ -154,6 +172,13 @@ impl State {
     #[must_use]
     pub const fn last_zxid(&self) -> Zxid {
         self.last_zxid
+    }
+
+    /// Whether a transaction is partly applied ([`State::delete_ephemerals`]). No client may see the
+    /// state then, and no snapshot may begin.
+    #[must_use]
+    pub const fn is_mid_transaction(&self) -> bool {
+        self.is_mid_transaction
     }
 
     /// Sets the zxid of a state that has just been loaded.

@@ -27,6 +27,7 @@ mod extras;
 mod index;
 mod kind;
 mod loading;
+mod memory;
 mod node;
 mod order;
 mod snapshot_cursor;
@@ -438,13 +439,21 @@ impl Tree {
         None
     }
 
-    /// The tree's approximate memory in bytes, not counting free space that will be reused.
-    #[must_use]
-    pub const fn memory(&self) -> u64 {
-        /// The size of a node and its index entry, and the average loss from rounding up its name
-        /// and data.
-        const NODE: u64 = 80;
-        self.blobs.bytes() + self.live as u64 * NODE + self.acls.memory()
+    /// Removes and returns the first of a session's ephemeral nodes, like [`Self::take_ephemerals_of`].
+    pub(crate) fn take_first_ephemerals_of(
+        &mut self,
+        session: SessionId,
+        count: usize,
+    ) -> BTreeSet<NodeId> {
+        let Some((owned, end)) = self.ephemerals.get_mut(&session).and_then(|owned| {
+            let end = *owned.iter().nth(count)?;
+            Some((owned, end))
+        }) else {
+            return self.take_ephemerals_of(session);
+        };
+        self.ephemeral_count -= count;
+        let rest = owned.split_off(&end);
+        core::mem::replace(owned, rest)
     }
 
     /// Removes and returns the set of a session's ephemeral nodes, in order. The caller then
@@ -478,8 +487,10 @@ impl Tree {
         self.index.insert(hashes.hash, id.0, &self.nodes);
         let bytes = new.data.map_or(0, <[u8]>::len) as u64;
         let ephemerals = u32::from(self.is_ephemeral(id));
+        let overhead = new.path.len() as u64 + self.acls.cost(new.acl);
         self.update_ancestors(parent, |parent_info| {
             parent_info.descendants += 1;
+            parent_info.overhead_below += overhead;
             parent_info.ephemerals_below += ephemerals;
             parent_info.bytes_below += bytes;
         });
@@ -591,8 +602,10 @@ impl Tree {
         }
         parent_info.num_children -= 1;
         let ephemerals = u32::from(self.is_ephemeral(id));
+        let overhead = self.path_len(id) as u64 + self.acls.cost(self.acl_id(id));
         self.update_ancestors(parent, |parent_info| {
             parent_info.descendants -= 1;
+            parent_info.overhead_below -= overhead;
             parent_info.ephemerals_below -= ephemerals;
             parent_info.bytes_below -= bytes;
         });
@@ -714,6 +727,12 @@ impl Tree {
         self.before_change(id);
         let new = self.acls.acquire(list);
         let old = core::mem::replace(&mut self.at_mut(id).acl, new);
+        if let Some(parent) = self.parent(id) {
+            let (old, new) = (self.acls.cost(old), self.acls.cost(new));
+            self.update_ancestors(parent, |it| {
+                it.overhead_below = it.overhead_below + new - old
+            });
+        }
         self.acls.release(old);
     }
 

@@ -10,6 +10,7 @@
 mod meters;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
@@ -161,7 +162,14 @@ struct WatchedPaths {
 }
 
 /// The approximate memory for a watch in bytes, not counting its path.
-const WATCH_BYTES: usize = 64;
+const WATCH_BYTES: usize = PATH_BYTES + WATCHER_BYTES;
+
+/// The part of [`WATCH_BYTES`] that all watchers of a path share, and the part that each one needs.
+const PATH_BYTES: usize = 88;
+const WATCHER_BYTES: usize = 24;
+
+/// The most components in the path of a recursive watch. An event looks up each watched ancestor.
+const MAX_RECURSIVE_DEPTH: usize = 100;
 
 #[derive(Debug)]
 struct WatchedPath {
@@ -169,9 +177,18 @@ struct WatchedPath {
     watchers: Watchers,
 }
 
-/// Receives an event for one watcher. The last argument is the ACL that the client needs read
+/// Receives an event with all its watchers. The last argument is the ACL that a client needs read
 /// permission for.
-pub type EventSink<'d> = dyn FnMut(WatcherId, EventType, &str, AclId) + 'd;
+pub type EventSink<'d> = dyn FnMut(&[WatcherId], EventType, &str, AclId) + 'd;
+
+/// The recursive watchers of the last event's ancestors. Large transactions need them again and again.
+#[derive(Debug, Default)]
+struct AncestorWatchers {
+    /// The slots of the watched ancestors. Any change of a recursive watch clears both fields.
+    slots: Vec<u32>,
+    /// Sorted, and without duplicates.
+    watchers: Vec<WatcherId>,
+}
 
 #[derive(Debug, Default)]
 pub struct WatchTable {
@@ -188,13 +205,16 @@ pub struct WatchTable {
     refused: Option<(WatcherId, usize)>,
     /// The approximate memory for all watches in bytes.
     bytes: usize,
-    /// The number of recursive watches.
-    recursive: usize,
+    /// The number of recursive watches, by the length of their paths. Looking up all ancestors of a deep
+    /// path would take quadratic time.
+    recursive: BTreeMap<usize, usize>,
+    ancestors: AncestorWatchers,
     node_watches: usize,
     child_watches: usize,
     /// The watch counters for quotas; `None` if no limit on watches is set.
     meters: Option<Meters>,
-    scratch: Vec<(WatcherId, Modes)>,
+    scratch: Vec<WatcherId>,
+    scratch_slots: Vec<u32>,
 }
 
 impl WatchTable {
@@ -238,12 +258,11 @@ impl WatchTable {
     /// Replaces the watch counters, and recounts the existing watches. Call
     /// [`WatchTable::assign_meters`] again for each watcher afterwards.
     ///
-    /// `is_authorised` tells whether a watcher's watch on a path counts towards the limit of the
-    /// enclosing subtree.
+    /// `meter_of` tells which meter counts a watcher's watches in the subtree around a path, if any.
     pub fn set_meters(
         &mut self,
         mut meters: Option<Meters>,
-        is_authorised: impl Fn(WatcherId, &str) -> bool,
+        meter_of: impl Fn(WatcherId, &str) -> Option<usize>,
     ) {
         if let Some(meters) = &mut meters {
             for watched in self.slots.iter().flatten() {
@@ -251,8 +270,10 @@ impl WatchTable {
                 let subtree = meters.meter_for_path(path);
                 watched.watchers.for_each(|watcher, _| {
                     meters.count(watcher, path, 1);
-                    if let Some(meter) = subtree.filter(|_| is_authorised(watcher, path)) {
-                        meters.admit(watcher, meter);
+                    if let Some(subtree) = subtree
+                        && let Some(meter) = meter_of(watcher, path)
+                    {
+                        meters.admit(watcher, subtree, meter);
                     }
                 });
             }
@@ -301,16 +322,19 @@ impl WatchTable {
     }
 
     /// Adds watch modes to those that the watcher already has on the path. Returns false if the
-    /// watcher has too many watches.
+    /// watcher has too many watches, or a recursive one is too deep.
     #[allow(clippy::cast_possible_truncation)] // Slots are bounded by memory long before 2^32.
     pub fn add(&mut self, watcher: WatcherId, path: &str, modes: Modes) -> bool {
-        if !self.has_room(watcher, path) && !self.has_watch(watcher, path) {
+        let is_too_deep =
+            modes.intersects(Modes::RECURSIVE) && path.matches('/').count() > MAX_RECURSIVE_DEPTH;
+        if is_too_deep || (!self.has_room(watcher, path) && !self.has_watch(watcher, path)) {
             self.refused = Some((watcher, self.refused.map_or(0, |(_, count)| count) + 1));
             return false;
         }
         let slot = match self.slot_of(path) {
             Some(slot) => slot,
             None => {
+                self.bytes += PATH_BYTES + path.len();
                 let slot = self.free.pop().unwrap_or_else(|| {
                     self.slots.push(None);
                     (self.slots.len() - 1) as u32
@@ -348,24 +372,31 @@ impl WatchTable {
         self.node_watches -= count(Modes::NODE_TABLE, old);
         self.child_watches += count(Modes::CHILD_TABLE, new);
         self.child_watches -= count(Modes::CHILD_TABLE, old);
-        self.recursive += count(Modes::RECURSIVE, new);
-        self.recursive -= count(Modes::RECURSIVE, old);
+
         let Some(watched) = self.slots.get_mut(slot as usize).and_then(Option::as_mut) else {
             return;
         };
         watched.watchers.set(watcher, new);
+        if old.and(Modes::RECURSIVE) != new.and(Modes::RECURSIVE) {
+            self.ancestors = AncestorWatchers::default();
+            let watches = self.recursive.entry(watched.path.len()).or_default();
+            *watches = *watches + count(Modes::RECURSIVE, new) - count(Modes::RECURSIVE, old);
+            if *watches == 0 {
+                self.recursive.remove(&watched.path.len());
+            }
+        }
         let is_empty = watched.watchers.is_empty();
         let bytes = watched.path.len() + WATCH_BYTES;
         if old == Modes::NONE {
             let watches = self.by_watcher.entry(watcher).or_default();
             watches.paths.insert(slot);
             watches.bytes += bytes;
-            self.bytes += bytes;
+            self.bytes += WATCHER_BYTES;
             if let Some(meters) = &mut self.meters {
                 meters.count(watcher, &watched.path, 1);
             }
         } else if new == Modes::NONE {
-            self.bytes -= bytes;
+            self.bytes -= WATCHER_BYTES;
             if let Some(meters) = &mut self.meters {
                 meters.count(watcher, &watched.path, -1);
             }
@@ -390,6 +421,7 @@ impl WatchTable {
         if let Ok(entry) = self.index.find_entry(hash, |other| *other == slot) {
             entry.remove();
         }
+        self.bytes -= PATH_BYTES + watched.path.len();
         self.free.push(slot);
     }
 
@@ -422,13 +454,22 @@ impl WatchTable {
         old.intersects(modes)
     }
 
+    /// Removes up to `count` of a watcher's watches. Returns whether it has more.
+    pub fn remove_some(&mut self, watcher: WatcherId, count: usize) -> bool {
+        let all = self
+            .by_watcher
+            .get(&watcher)
+            .into_iter()
+            .flat_map(|it| &it.paths);
+        for slot in Vec::from_iter(all.copied().take(count)) {
+            self.change(slot, watcher, self.modes(slot, watcher), Modes::NONE);
+        }
+        self.by_watcher.contains_key(&watcher)
+    }
+
     /// Removes all watches of a watcher.
     pub fn remove_watcher(&mut self, watcher: WatcherId) {
-        let watches = self.by_watcher.remove(&watcher).unwrap_or_default();
-        for slot in watches.paths {
-            let old = self.modes(slot, watcher);
-            self.change(slot, watcher, old, Modes::NONE);
-        }
+        self.remove_some(watcher, usize::MAX);
         if let Some(meters) = &mut self.meters {
             meters.remove_watcher(watcher);
         }
@@ -502,47 +543,68 @@ impl WatchTable {
     ) {
         let mut triggered = core::mem::take(&mut self.scratch);
         if let Some(slot) = self.slot_of(path) {
+            let (consumed, mut has_one_shots) =
+                (trigger_modes.and(Modes::DATA.or(Modes::CHILD)), false);
             if let Some(watched) = self.watched(slot) {
                 watched.watchers.for_each(|watcher, modes| {
                     if modes.intersects(trigger_modes) {
-                        triggered.push((watcher, modes));
+                        triggered.push(watcher);
+                        has_one_shots |= modes.intersects(consumed);
                     }
                 });
             }
-            let consumed = trigger_modes.and(Modes::DATA.or(Modes::CHILD));
-            for (watcher, modes) in &triggered {
-                self.change(slot, *watcher, *modes, modes.without(consumed));
+            for watcher in triggered.iter().take_while(|_| has_one_shots) {
+                let modes = self.modes(slot, *watcher);
+                self.change(slot, *watcher, modes, modes.without(consumed));
             }
         }
-        if self.recursive > 0 && trigger_modes.intersects(Modes::RECURSIVE) {
-            self.add_recursive_of_ancestors(path, &mut triggered);
+        let mut watchers = &triggered;
+        if !self.recursive.is_empty() && trigger_modes.intersects(Modes::RECURSIVE) {
+            self.find_ancestor_watchers(path);
+            watchers = &self.ancestors.watchers;
+            if !triggered.is_empty() {
+                triggered.retain(|it| watchers.binary_search(it).is_err());
+                triggered.extend(watchers);
+                watchers = &triggered;
+            }
         }
-        for (watcher, _) in triggered.drain(..) {
-            deliver(watcher, event, path, acl);
+        if !watchers.is_empty() {
+            deliver(watchers, event, path, acl);
         }
+        triggered.clear();
         self.scratch = triggered;
     }
 
-    fn add_recursive_of_ancestors(&self, path: &str, triggered: &mut Vec<(WatcherId, Modes)>) {
-        let direct_count = triggered.len();
-        let mut ancestor = path;
-        while ancestor != "/"
-            && let Some((parent, _)) = path::split(ancestor)
-        {
-            ancestor = parent;
-            let Some(watched) = self.slot_of(ancestor).and_then(|slot| self.watched(slot)) else {
-                continue;
-            };
-            watched.watchers.for_each(|watcher, modes| {
-                if modes.intersects(Modes::RECURSIVE) {
-                    triggered.push((watcher, modes));
-                }
-            });
+    /// Updates `ancestors` for an event at `path`.
+    fn find_ancestor_watchers(&mut self, path: &str) {
+        let mut slots = core::mem::take(&mut self.scratch_slots);
+        let is_ancestor =
+            |length: &usize| *length == 1 || path.as_bytes().get(*length) == Some(&b'/');
+        let lengths = self
+            .recursive
+            .range(1..path.len().max(1))
+            .map(|(length, _)| *length);
+        slots.extend(
+            lengths
+                .filter(is_ancestor)
+                .take(MAX_RECURSIVE_DEPTH + 1)
+                .filter_map(|length| self.slot_of(path.get(..length)?)),
+        );
+        if slots != self.ancestors.slots {
+            let mut watchers = core::mem::take(&mut self.ancestors.watchers);
+            watchers.clear();
+            for watched in slots.iter().filter_map(|slot| self.watched(*slot)) {
+                watched.watchers.for_each(|watcher, modes| {
+                    watchers.extend(modes.intersects(Modes::RECURSIVE).then_some(watcher))
+                });
+            }
+            watchers.sort_unstable();
+            watchers.dedup();
+            self.ancestors.watchers = watchers;
+            core::mem::swap(&mut self.ancestors.slots, &mut slots);
         }
-        if triggered.len() > direct_count {
-            triggered.sort_unstable_by_key(|(watcher, _)| *watcher);
-            triggered.dedup_by_key(|(watcher, _)| *watcher);
-        }
+        slots.clear();
+        self.scratch_slots = slots;
     }
 
     /// The number of watches on nodes and their data, as shown by `wchs`: one for each watcher and

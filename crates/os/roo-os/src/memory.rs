@@ -34,6 +34,20 @@ pub fn machine() -> Option<Machine> {
     }
 }
 
+/// Returns the allocator's free pages to the system. By itself, glibc only returns those at the end of a
+/// heap. Other allocators need no such call.
+pub fn release_free_pages() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: this is the declaration in <malloc.h>. The function is thread-safe, and accepts any value.
+        #[allow(unsafe_code)]
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
+    }
+}
+
 /// Bytes of memory that this process can use: the lowest limit of its control groups, or all that
 /// the machine has.
 #[must_use]

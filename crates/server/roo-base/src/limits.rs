@@ -58,11 +58,6 @@ pub const API_REQUESTS: usize = 10_000;
 /// Maximum number of concurrent streams on one HTTP/2 connection.
 pub const HTTP2_MAX_STREAMS: u32 = 1000;
 
-/// The minimum and maximum size of each memory budget of the HTTP API, such as those for request
-/// bodies and unread responses. When one is used up, requests wait, and slow clients are
-/// disconnected.
-pub const API_MEMORY_BYTES: [usize; 2] = [64 * 1024 * 1024, 256 * 1024 * 1024];
-
 /// The flow control window of an HTTP/2 connection, for request bodies.
 pub const API_WINDOW_BYTES: u32 = 1024 * 1024;
 
@@ -72,9 +67,6 @@ pub const ADMIN_COMMANDS: usize = 4;
 /// How long an idle thread for blocking work is kept. Long enough for periodic jobs to reuse their
 /// threads, because each new thread gets another glibc malloc arena and leaves unused memory in it.
 pub const THREAD_KEEP_ALIVE: Duration = Duration::from_mins(10);
-
-/// Maximum bytes of admin responses that clients haven't read yet. Further responses wait.
-pub const ADMIN_RESPONSES_BYTES: usize = 64 * 1024 * 1024;
 
 /// The minimum progress per `admin.idleTimeout`, in bytes, of a client that reads a response or
 /// uploads a snapshot.
@@ -108,9 +100,6 @@ pub const CONSOLE_EPHEMERALS: usize = 50_000;
 
 /// How many holders of a lock, and how many waiters, the console shows.
 pub const CONSOLE_CONTENDERS: usize = 100;
-
-/// Maximum bytes of queued audit lines. Beyond that, lines are dropped or writes are refused.
-pub const AUDIT_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Maximum bytes of the user list in an audit line. One multi can repeat it on 50,000 lines.
 pub const AUDIT_USER_BYTES: usize = 1024;

@@ -84,12 +84,6 @@ settings! {
         "admin.api.maxStreams" => api_max_streams: usize = 50000, within(2..=100_000_000);
         /// Watches in one session over WebSocket or gRPC. 0 means no limit.
         "admin.api.maxWatchesPerSession" => api_max_watches: usize = 1000, ceiling;
-        /// Bytes that the watches and sessions of the API may keep: paths, logins, and buffers for
-        /// large messages. An address gets at most half. 0 means no limit.
-        "admin.api.streamsMaxBytes" => api_streams_max_bytes: usize = 134217728, ceiling;
-        /// Bytes for the buffers of connections with HTTP/2, which gRPC uses: at least 96 KiB each. An
-        /// address gets at most half. A connection that needs more than is left is closed.
-        "admin.api.http2MaxBytes" => api_http2_max_bytes: usize = 268435456, within(1 << 20..=1 << 40);
         /// Allows the command `snapshot`.
         "admin.snapshot.enabled" => snapshot_enabled: bool = true, flag;
         /// Allows the command `restore`.

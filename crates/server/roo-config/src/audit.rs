@@ -18,7 +18,10 @@ pub enum OnFailure {
 settings! {
     /// The settings of the audit log.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct AuditSettings {}
+    pub struct AuditSettings {
+        /// Bytes of queued lines, beyond which lines are dropped or writes are refused.
+        queue_bytes: usize = 16 << 20,
+    }
     keys {
         /// Writes an audit log: a line for each change by a client and for each refused one.
         "audit.enable".protecting() => is_enabled: bool = false, flag;

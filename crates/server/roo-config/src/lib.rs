@@ -47,6 +47,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use roo_base::memory::MemoryBudget;
 use roo_store::file_name::Compression;
 
 use admin::AdminConfig;
@@ -59,7 +60,8 @@ use encryption::EncryptionSettings;
 use ensemble::EnsembleConfig;
 use metrics::MetricsSettings;
 use read::{
-    ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, within, yes_or_no,
+    ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, size, within,
+    yes_or_no,
 };
 use scrub::ScrubSettings;
 use table::settings;
@@ -95,6 +97,8 @@ settings! {
     pub struct ServerConfig {
         /// The address for clients.
         client_address: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], DEFAULT_PORT))),
+        /// The sizes that follow from `memoryLimitBytes`.
+        memory: MemoryBudget = MemoryBudget::new(0, 0),
         /// Whether an autopurge key is set.
         is_purge_configured: bool = false,
         /// Whether the operator has set `snapCount`.
@@ -267,24 +271,15 @@ settings! {
         "directIo" => direct_io: bool = true, yes_or_no, "yes";
         /// Requests in progress on one connection before the server stops reading from it.
         "maxInFlightPerConnection".reloading() => max_in_flight_per_connection: usize = 1000, limit;
-        /// Replies in bytes that a client may leave unread before the server stops reading its
-        /// requests.
-        "connectionWriteQueueBytes".reloading() => connection_write_queue_bytes: usize = 16777216, limit;
-        /// Replies and watch events in bytes that a client may leave unread before its connection is
-        /// closed. 0 means no limit.
-        "connectionWriteQueueMaxBytes".reloading() => connection_write_queue_max_bytes: usize = 268435456, ceiling;
         /// Memory in bytes for the latest changes, from which reconnecting clients get the events of
         /// their persistent watches, and from which the change feed is served. At most a
         /// twentieth of `memoryLimitBytes` is used. 0 turns both off.
         "changeHistoryBytes" => change_history_bytes: usize = 4194304, within(0..=1 << 30);
-        /// Watch events and replies in bytes that may wait for one of the `ioThreads`. Clients whose
-        /// data doesn't fit are disconnected. 0 means no limit.
-        "ioThreadQueueMaxBytes" => io_thread_queue_max_bytes: usize = 134217728, ceiling;
         /// Subtrees whose limits for requests and watches are enforced. 0 means no limit.
         "maxTenantSubtrees" => max_tenant_subtrees: usize = 256, ceiling;
-        /// Memory in bytes that the server may use before it refuses creates and larger data. By
-        /// default four fifths of the container's or the machine's memory.
-        "memoryLimitBytes" => memory_limit_bytes: u64 = 0, within(0..), "0: automatic";
+        /// Memory that the server may use, such as `800M`. The limit for znodes and the sizes of all buffers
+        /// follow from it. By default four fifths of the container's or the machine's memory.
+        "memoryLimitBytes" => memory_limit_bytes: u64 = 0, size, "0: automatic";
         /// Format of log lines: `text` or `json`.
         "logFormat" => log_format: LogFormat = LogFormat::Text, one_of(LOG_FORMATS), "text";
         /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,roo_peer=debug`.

@@ -56,6 +56,11 @@ where
     }
 }
 
+/// A number of bytes, optionally with K, M or G.
+pub(crate) fn size(text: &str, _: u64) -> Read<u64> {
+    roo_units::parse_size(text).map_err(|_| "a size such as 800M or 2G".to_owned())
+}
+
 /// A limit; 0 and negative numbers switch it off.
 pub(crate) fn limit<T: TryFrom<i64>>(text: &str, _: T) -> Read<T> {
     let number = integer(text).ok_or("a whole number")?;

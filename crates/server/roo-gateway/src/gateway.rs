@@ -50,10 +50,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of unread watch events per session. A watch that exceeds it is ended.
 const EVENTS_MAX: usize = 4096;
 
-/// The total memory for unread watch events. If a caller exceeds its fair share, its watch is
-/// ended, and slow readers are disconnected.
-const EVENTS_BYTES: usize = 64 * 1024 * 1024;
-
 /// The minimum encoded size of a multi operation or an ACL entry in the client protocol.
 const ITEM_WIRE_BYTES: usize = 12;
 
@@ -100,6 +96,9 @@ pub struct Server {
     /// The size of each of four separate memory budgets: for request bodies, for incoming session
     /// messages, for decoded lists in requests, and for unread responses.
     pub memory_bytes: usize,
+    /// The total memory for unread watch events. If a caller exceeds its fair share, its watch is
+    /// ended, and slow readers are disconnected.
+    pub event_bytes: usize,
     pub warn: Warn,
     /// The maximum number of open streams: watches, feeds, and WebSocket or gRPC sessions.
     pub max_streams: usize,
@@ -232,12 +231,13 @@ impl Gateway {
             messages: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
             bodies: Arc::new(Semaphore::new(server.memory_bytes / 1024)),
             items: FairSemaphore::new(server.memory_bytes),
+            events: FairSemaphore::new(server.event_bytes),
             server: Arc::new(server),
             shared_sessions: Mutex::default(),
             resumable: Mutex::default(),
             next_attachment_id: AtomicU64::new(0),
             timeout: OnceLock::new(),
-            events: FairSemaphore::new(EVENTS_BYTES),
+
             large_parse_permit: Arc::new(Semaphore::new(1)),
         })
     }
@@ -493,7 +493,7 @@ impl Gateway {
         let permit = self.retained.try_acquire(caller.address.ip(), bytes);
         permit.ok_or_else(|| {
             let why = "the watches, feeds and sessions of this address take too much memory: end some, or \
-                       raise admin.api.streamsMaxBytes";
+                       raise memoryLimitBytes";
             (self.server.warn)(caller, why);
             Problem::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED_OP", why)
         })
@@ -589,6 +589,7 @@ pub(crate) mod tests {
             log_in: Box::new(|_, _| Err(Denied::WrongCredentials)),
             request_bytes: 1 << 20,
             memory_bytes: 64 << 20,
+            event_bytes: 64 << 20,
             warn: Box::new(|_, _| {}),
             max_streams: 1,
             max_session_watches: 1,
@@ -663,7 +664,7 @@ pub(crate) mod tests {
         assert!(check.as_mut().now_or_never().is_none());
         let take = |address: [u8; 4]| {
             let take = gateway.event_memory_reserver(address.into());
-            iter::from_fn(move || take(EVENTS_BYTES / 8)).collect::<Vec<_>>()
+            iter::from_fn(move || take(8 << 20)).collect::<Vec<_>>()
         };
         let sessions = [[10, 0, 0, 1], [10, 0, 0, 1], [10, 0, 0, 2]].map(take);
         assert_eq!(sessions.each_ref().map(Vec::len), [4, 0, 2]);

@@ -25,7 +25,6 @@ pub(crate) fn caller(principal: &Principal) -> Caller {
 /// Creates a gateway whose sessions connect to this server.
 #[must_use]
 pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gateway> {
-    let memory_bytes = shared.memory.api_budget_bytes(config.jute_max_buffer);
     let (log_limiter, clock) = (LogLimiter::default(), shared.clock);
     let (login_shared, settings) = (Arc::clone(shared), Arc::clone(config));
     let shared = Arc::clone(shared);
@@ -48,14 +47,15 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
             ids.inspect_err(|denied| authenticator.record_failure(*denied))
         }),
         request_bytes: config.jute_max_buffer,
-        memory_bytes,
+        memory_bytes: config.memory.api_messages,
+        event_bytes: config.memory.api_queues,
         warn: Box::new(move |caller, why| {
             if log_limiter.is_due(clock.now()) {
                 tracing::warn!(client = %caller.address, "refused a client of the API: {why}");
             }
         }),
         max_streams: config.admin.api_max_streams,
-        stream_bytes: config.admin.api_streams_max_bytes,
+        stream_bytes: config.memory.api_streams,
         max_session_watches: config.admin.api_max_watches,
         timeout: config.admin.idle_timeout,
     })

@@ -46,6 +46,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use roo_base::limits;
+use roo_base::memory::MemoryBudget;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_config::admin::{AdminConfig, ConsoleMode};
@@ -81,7 +82,7 @@ impl HttpServer {
     /// thread.
     pub(crate) fn start(config: &ServerConfig) -> Result<Option<Self>, PortError> {
         let listener = port::open(&config.admin)?;
-        let run = |listener| Self::run(listener, &config.admin, RouteSet::All);
+        let run = |listener| Self::run(listener, &config.admin, config.memory, RouteSet::All);
         listener.map(run).transpose()
     }
 
@@ -91,17 +92,18 @@ impl HttpServer {
     /// When a port can't be used, or the system refuses to create a thread.
     pub(crate) fn start_metrics(config: &ServerConfig) -> Result<Vec<Self>, PortError> {
         let ports = port::open_metrics(&config.metrics)?.into_iter();
-        let run = |(listener, config)| Self::run(listener, &config, RouteSet::Metrics);
+        let run = |(listener, port)| Self::run(listener, &port, config.memory, RouteSet::Metrics);
         ports.map(run).collect()
     }
 
     fn run(
         listener: std::net::TcpListener,
         config: &AdminConfig,
+        memory: MemoryBudget,
         pages: RouteSet,
     ) -> Result<Self, PortError> {
         let address = listener.local_addr()?;
-        let state = Arc::new(AppState::new(config.clone(), pages, address));
+        let state = Arc::new(AppState::new(config.clone(), memory, pages, address));
         let acceptor = Arc::new(Listener::new(config, Arc::clone(&state)));
         let (stop, stopped) = oneshot::channel();
         let name = match pages {

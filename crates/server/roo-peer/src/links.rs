@@ -241,6 +241,12 @@ impl PeerLinks {
         self.shared.registry.send(link, messages);
     }
 
+    /// Sends an empty frame on each link, which the peer takes for a sign of life. Apache ZooKeeper's
+    /// servers get nothing; they wait for `syncLimit` anyway.
+    pub fn keep_alive(&self) {
+        self.shared.registry.keep_alive();
+    }
+
     /// Like [`PeerLinks::send`], but first waits until the queue has room. Use it for snapshot
     /// slices and history. Must not be called on a thread of the links.
     ///

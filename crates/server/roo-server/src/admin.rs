@@ -82,6 +82,14 @@ pub struct Admin {
     trace_mask: AtomicI64,
 }
 
+/// Subtracts a path from the bytes that are `left` for a response. Returns whether it has fitted.
+// Compat: C-352 Apache ZooKeeper lists everything.
+const fn fits_listing(left: &mut usize, path: &str) -> bool {
+    const ENTRY_BYTES: usize = 64;
+    *left = left.saturating_sub(ENTRY_BYTES + path.len());
+    *left > 0
+}
+
 impl Admin {
     #[must_use]
     pub fn new(

@@ -6,13 +6,15 @@
 //! - `serving`: handles each packet, with `login` for authentication packets
 //! - `keeper`: requests of ClickHouse Keeper's clients, and [`dialect`] their wire format
 //! - [`administration`][]: forwards admin commands to the admin thread
-//! - `scheduler`, `work_budget`, `fair_share` and `admission`: decide when a request must
+//! - `scheduler`, `work_budget`, `write_weight`, `fair_share`, `backpressure` and `admission`:
+//!   decide when a request must
 //!   wait
 //! - `reply_cache` and `shared_output`: lists and large values that many clients read
 //! - `sampling`: samples requests for the web console's view of the load
 
 pub mod administration;
 pub(crate) mod admission;
+mod backpressure;
 pub(crate) mod connection;
 pub mod dialect;
 pub(crate) mod fair_share;
@@ -30,3 +32,4 @@ pub(crate) mod shared_output;
 pub mod stream;
 pub mod transport;
 pub(crate) mod work_budget;
+mod write_weight;

@@ -1,7 +1,8 @@
 //! Runs the replica, and connects it to the other servers.
 //!
 //! - `replica_loop`: the replica thread, which `replica_metrics` observes
-//! - `dispatcher`: sends replies and watch events
+//! - `dispatcher`: sends replies and watch events, those of large transactions in an `event_batch`
+//! - `keep_alive`: signs of life while the replica is busy
 //! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
 //! - [`peer_inbox`][]: messages from other servers
 //! - `forced_recovery`: carries out `roo recover` with the other servers
@@ -9,8 +10,10 @@
 //! - `salvage_thread`: rebuilds a damaged log together with the other servers
 
 pub(crate) mod dispatcher;
+mod event_batch;
 pub(crate) mod forced_recovery;
 pub(crate) mod history_thread;
+pub(crate) mod keep_alive;
 pub mod member;
 pub mod peer_inbox;
 mod peer_logins;

@@ -79,9 +79,6 @@ const FOUR_LETTER_QUEUE: usize = 256;
 /// The capacity of the queue of admin requests. Each connection has at most one in it.
 const ADMIN_QUEUE: usize = 32;
 
-/// Bytes of records that may wait for this server's disk before it stops reading from the leader.
-const STORAGE_QUEUE_BYTES: usize = 64 * 1024 * 1024;
-
 /// Snapshots that may wait to be written or sent.
 const SNAPSHOT_QUEUE: usize = 32;
 
@@ -232,7 +229,7 @@ impl BoundServer {
             sasl,
             _keytab: keytab,
             inbox: Arc::default(),
-            memory: Memory::new(config.memory_limit_bytes),
+            memory: Memory::new(config.memory),
             clock,
             stats,
             audit_log,
@@ -648,7 +645,7 @@ impl Starter {
             history,
             keeps_log: self.node.config.keeps_log(),
             metrics: ReplicaMetrics::new(&self.shared),
-            backlog: Backlog::new(STORAGE_QUEUE_BYTES),
+            backlog: Backlog::new(self.config.memory.storage_queue),
             started: Instant::now(),
         };
         spawn("replica", move || {

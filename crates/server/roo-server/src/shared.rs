@@ -2,8 +2,9 @@
 //!
 //! - [`applied_state`][]: the state, and the order of locks
 //! - `inbox`: messages for the replica thread
-//! - [`clients`][]: all connections, with their [`tenants`], `throttle` and [`recent_disconnects`]
-//! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]
+//! - [`clients`][]: all connections, with their [`tenants`], `throttle`, `large_writes` and
+//!   [`recent_disconnects`]
+//! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]; `event_filter`: who sees an event
 //! - [`local`][]: connections inside the process
 //! - [`peer_table`][]: what is known about the other servers
 //! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
@@ -14,8 +15,10 @@
 pub mod applied_state;
 pub mod backup_state;
 pub mod clients;
+pub(crate) mod event_filter;
 pub(crate) mod inbox;
 pub mod io_handle;
+pub(crate) mod large_writes;
 pub mod local;
 pub mod peer_table;
 pub mod recent_disconnects;

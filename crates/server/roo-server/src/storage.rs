@@ -19,7 +19,6 @@ pub mod snapshot_requests;
 pub(crate) mod snapshot_thread;
 pub(crate) mod storage_thread;
 
-use roo_base::memory::Memory;
 use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_config::auth::SASL;
@@ -30,9 +29,6 @@ use roo_state::rules::{ReadLimits, Rules};
 use roo_store::log::writer::LogOptions;
 
 use self::snapshot_thread::Purge;
-
-/// See [`NodeConfig::max_unapplied_bytes`].
-const UNAPPLIED_BYTES: usize = 64 << 20;
 
 /// Free bytes that a server needs on its disk to accept writes. With less, its first client could
 /// make it stop.
@@ -54,7 +50,7 @@ pub fn node_config(config: &ServerConfig) -> NodeConfig {
             direct: config.direct_io,
         },
         max_record_bytes: config.max_record_bytes(),
-        max_unapplied_bytes: UNAPPLIED_BYTES,
+        max_unapplied_bytes: config.memory.storage_queue,
         max_batch_records: match config.group_commit.max_batch {
             0 => usize::MAX,
             limit => limit,
@@ -88,9 +84,14 @@ pub fn keeps_log(config: &ServerConfig) -> bool {
 /// available to the tree.
 #[must_use]
 pub fn change_buffer_bytes(config: &ServerConfig) -> usize {
-    let max_bytes = Memory::new(config.memory_limit_bytes).max_tree_bytes() / 15;
+    let max_bytes = config.memory.limit / 20;
     let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
     config.change_history_bytes.min(max_bytes)
+}
+
+/// The memory that nodes and their ACLs may use.
+pub(crate) fn max_tree_bytes(config: &ServerConfig) -> u64 {
+    config.memory.tree - change_buffer_bytes(config) as u64
 }
 
 /// The settings for loading the state from files, derived from `config`.
@@ -110,7 +111,7 @@ pub fn load_settings(config: &ServerConfig) -> LoadSettings {
                 .map(|id| Id::new(SASL, id)),
             reads: ReadLimits {
                 max_ops: config.multi_read_max_ops,
-                max_response_bytes: config.multi_read_max_bytes,
+                max_response_bytes: config.multi_read_max_bytes.min(config.memory.reply),
                 max_examined: config.keeper_max_examined,
             },
             change_buffer_bytes: change_buffer_bytes(config),

@@ -79,9 +79,9 @@ impl AuditLog {
     /// with `audit.onFailure=refuse`, they may exceed the normal limit.
     fn add(&self, has_happened: bool, write: impl FnOnce(&mut dyn FnMut(&Record<'_>))) -> usize {
         let limit = if has_happened && self.refuses_writes_on_failure() {
-            ACCEPTED_QUEUE_FACTOR * limits::AUDIT_QUEUE_BYTES
+            ACCEPTED_QUEUE_FACTOR * self.settings.queue_bytes
         } else {
-            limits::AUDIT_QUEUE_BYTES
+            self.settings.queue_bytes
         };
         let now = self.clock.wall();
         let mut lost = 0;
@@ -94,7 +94,7 @@ impl AuditLog {
             }
         });
         queue.lost += lost as u64;
-        if queue.lines.text.len() >= limits::AUDIT_QUEUE_BYTES {
+        if queue.lines.text.len() >= self.settings.queue_bytes {
             self.is_stuck.store(true, Ordering::Relaxed);
         }
         let must_wake = std::mem::take(&mut queue.is_writer_waiting);
@@ -164,7 +164,7 @@ impl AuditLog {
         let mut queue = self.queue.lock();
         queue.is_writing &= !is_writable;
         self.written.notify_all();
-        let is_full = queue.lines.text.len() >= limits::AUDIT_QUEUE_BYTES;
+        let is_full = queue.lines.text.len() >= self.settings.queue_bytes;
         self.is_stuck
             .store(!is_writable || is_full, Ordering::Relaxed);
     }

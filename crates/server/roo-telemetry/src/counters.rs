@@ -221,12 +221,14 @@ counters! {
     limit audit_queue,
     /// Connections closed because their client has too many identities.
     limit identities,
-    /// Reads refused because of multiRead.maxOps, multiRead.maxResponseBytes or keeperExtensions.maxExaminedNodes.
+    /// Reads refused because of multiRead.maxOps, multiRead.maxResponseBytes, keeperExtensions.maxExaminedNodes or memoryLimitBytes.
     limit large_reads,
-    /// Watches refused because a connection's watches take a fifth of memoryLimitBytes.
+    /// Watches refused because a connection's watches take their share of memoryLimitBytes, or a recursive one is too deep.
     limit watches,
     /// Connections closed because too much data was waiting for their thread.
     limit mailbox,
+    /// Times that a large write had to wait for other large writes.
+    limit large_writes,
     /// Times that a connection had to wait because of globalOutstandingLimit.
     limit global_outstanding_limit,
     /// Times that a connection had to wait because of maxInFlightPerConnection.

@@ -60,12 +60,9 @@ keys:
   ioThreads: {expected: 'a whole number from 0 to 128', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 128}
   directIo: {expected: 'yes or no', pattern: '^((?i)yes|no)$'}
   maxInFlightPerConnection: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
-  connectionWriteQueueBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
-  connectionWriteQueueMaxBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   changeHistoryBytes: {expected: 'a whole number from 0 to 1073741824', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 1073741824}
-  ioThreadQueueMaxBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   maxTenantSubtrees: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
-  memoryLimitBytes: {expected: 'a whole number, at least 0', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0}
+  memoryLimitBytes: {}
   logFormat: {expected: 'text or json', pattern: '^(text|json)$'}
   logLevel: {}
   flushDelay: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
@@ -190,8 +187,6 @@ keys:
   admin.api.allowedOrigins: {}
   admin.api.maxStreams: {expected: 'a whole number from 2 to 100000000', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 2, max: 100000000}
   admin.api.maxWatchesPerSession: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
-  admin.api.streamsMaxBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
-  admin.api.http2MaxBytes: {expected: 'a whole number from 1048576 to 1099511627776', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 1048576, max: 1099511627776}
   admin.snapshot.enabled: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   admin.restore.enabled: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   console: {expected: 'off, read or write', pattern: '^(off|read|write)$'}
@@ -284,6 +279,12 @@ keys:
   maxResponseCacheSize: {}
   maxGetChildrenResponseCacheSize: {}
   intBufferStartingSizeBytes: {}
+  connectionWriteQueueBytes: {}
+  connectionWriteQueueMaxBytes: {}
+  connectionWatchesMaxBytes: {}
+  ioThreadQueueMaxBytes: {}
+  admin.api.streamsMaxBytes: {}
+  admin.api.http2MaxBytes: {}
   watchManagerName: {}
   watcherCleanThreshold: {}
   watcherCleanIntervalInSeconds: {}

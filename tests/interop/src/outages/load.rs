@@ -65,6 +65,8 @@ pub(super) enum Failure {
 pub(super) struct Observations {
     /// The times of acknowledged writes, in order.
     pub(super) acknowledgements: Vec<Instant>,
+    /// How long the probes' writes have taken since the measurement began.
+    pub(super) latencies: Vec<Duration>,
     /// The failures, and the servers at which they happened.
     pub(super) failures: Vec<(u8, Failure)>,
     /// The number of applications whose session has expired.
@@ -325,6 +327,7 @@ impl Client {
         } else {
             0
         };
+        let sent = Instant::now();
         let response = self
             .session
             .try_call(op::SET_DATA, &wire::set(&self.node, &vec![1; size]));
@@ -334,6 +337,9 @@ impl Client {
                 self.counter.record_reply(stat.version);
                 let mut observations = self.shared.observations();
                 observations.acknowledgements.push(Instant::now());
+                observations
+                    .latencies
+                    .extend((self.role == Role::Probe).then(|| sent.elapsed()));
                 observations.epoch = observations.epoch.max(reply.zxid >> 32);
                 Ok(true)
             }

@@ -8,6 +8,7 @@ mod directories;
 mod failures;
 mod members;
 mod operator;
+mod overload;
 mod restores;
 mod slowness;
 
@@ -16,17 +17,22 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::trial::Trial;
+pub(super) use overload::hostile;
 pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 6] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 7] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
     ("Data directories", directories::SCENARIOS),
     ("Restores", restores::SCENARIOS),
     ("New and lost servers", members::SCENARIOS),
     ("Demanding clients", clients::SCENARIOS),
+    (
+        "Clients that overload a server with 256 MB",
+        overload::SCENARIOS,
+    ),
 ];
 
 /// Something that happens to an ensemble, in the same way with both kinds of server.

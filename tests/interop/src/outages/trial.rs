@@ -111,6 +111,7 @@ impl Trial {
         let leader = self.cluster.await_leader()?;
         let mut seen = self.load.observations();
         seen.failures.clear();
+        seen.latencies.clear();
         self.start = Some((Instant::now(), seen.epoch));
         Ok(leader)
     }
@@ -164,6 +165,15 @@ impl Trial {
     pub(super) fn peak_memory(&self, id: u8) -> Result<u64> {
         let status = status_of(self.cluster.member(id).running()?.pid())?;
         Ok(status.peak_resident_bytes / 1_000_000)
+    }
+
+    /// Notes the p99 of the probes' writes so far.
+    pub(super) fn note_latency(&mut self) {
+        let mut latencies = self.load.observations().latencies.clone();
+        latencies.sort_unstable();
+        if let Some(p99) = latencies.get(latencies.len() * 99 / 100) {
+            self.note(format!("p99 {} ms", p99.as_millis()));
+        }
     }
 
     /// Runs `roo status` for these servers. Returns whether it has succeeded, and its output.

@@ -110,3 +110,22 @@ fn a_quota_is_protected_like_the_others_and_cannot_be_nested() {
         );
     }
 }
+
+#[test]
+fn an_operator_learns_that_memory_is_full_and_makes_room() {
+    let fixture = Fixture::new("memoryLimitBytes=20M");
+    fixture.ok(&["create", "/leak"]);
+    // Together, the names are too long for one reply.
+    let path = format!("/leak/{}", "n".repeat(120_000));
+    let mut creates = (0..100).map(|_| fixture.roo(&["create", "-s", &path]));
+    creates
+        .find(|it| it.code != Some(0))
+        .unwrap()
+        .assert_err("memory");
+    fixture
+        .roo(&["doctor"])
+        .assert_out("their limit is 9.0 MiB");
+    fixture.ok(&["du", "/"]).assert_out("/leak");
+    fixture.ok(&["deleteall", "/leak"]);
+    assert!(!fixture.roo(&["doctor"]).out.contains("their limit"));
+}

@@ -144,7 +144,12 @@ fn a_temporary_server_never_syncs() {
     server.ok(&json!({"command": "restart"}));
     assert!(server.session(1).exists("/a").unwrap());
     server.ok(&json!({"command": "shutdown"}));
-    assert_eq!(server.assert_ends().err, "");
+    // The machine's disk may be nearly full.
+    let log = server.assert_ends().err;
+    assert!(
+        log.lines().all(|it| it.contains(" % of the disk of ")),
+        "{log}"
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::stream::{self, TryStreamExt as _};
+use roo_proto::error_code::ErrorCode;
 use roo_proto::pages::{PageReply, PageRequest};
 use roo_proto::request::Request;
 
@@ -10,9 +11,9 @@ use super::Client;
 use super::operations::copy_if_small;
 use crate::error::{ErrorKind, Result};
 use crate::session::OnLoss;
-use crate::types::ChildrenPage;
+use crate::types::{Children, ChildrenPage};
 
-/// How many children [`Client::children_stream`] requests at a time.
+/// How many children are requested at a time.
 const PAGE_SIZE: u32 = 5_000;
 
 impl Client {
@@ -45,6 +46,46 @@ impl Client {
             stat: page.parent,
             has_more: page.has_more,
         })
+    }
+
+    /// Like [`Client::children`], but a list that is too long for one reply is read in pages, and
+    /// therefore not atomically.
+    ///
+    /// # Errors
+    /// `NoNode`; `NoAuth` without permission to read; `TooLarge` if the server has no pages.
+    pub async fn all_children(&self, path: &str) -> Result<Children> {
+        let too_long = match self.children(path).await {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::TooLarge { .. } | ErrorKind::Server(ErrorCode::MARSHALLING_ERROR)
+                ) =>
+            {
+                error
+            }
+            result => return result,
+        };
+        self.paged_children(path).await?.ok_or(too_long)
+    }
+
+    /// Reads all [pages](Client::children_page), or returns `None` if the server has none.
+    ///
+    /// # Errors
+    /// `NoNode`; `NoAuth` without permission to read.
+    pub async fn paged_children(&self, path: &str) -> Result<Option<Children>> {
+        let (mut names, mut position) = (Vec::new(), Bytes::new());
+        loop {
+            let page = match self.children_page(path, &position, PAGE_SIZE).await {
+                Err(error) if *error.kind() == ErrorKind::Unimplemented => return Ok(None),
+                page => page?,
+            };
+            names.extend(page.names);
+            if !page.has_more {
+                let stat = page.stat;
+                return Ok(Some(Children { names, stat }));
+            }
+            position = page.position;
+        }
     }
 
     /// Returns the names of a node's children one after the other, however many there are. With

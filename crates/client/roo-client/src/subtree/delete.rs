@@ -36,7 +36,7 @@ async fn delete_all(client: &Client, root: &str) -> Result<u64> {
     let mut deleted = 0;
     for round in 0..ROUNDS_MAX {
         let mut deletions = Vec::new();
-        let read = |path: String| async move { client.children(&path).await };
+        let read = |path: String| async move { client.all_children(&path).await };
         walk(root, CONCURRENT_READS, read, |path, children| {
             let Some(mut children) = none_if_missing(children)? else {
                 return Ok(Vec::new());

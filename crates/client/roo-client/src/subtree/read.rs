@@ -53,7 +53,8 @@ pub async fn read_nodes(
     concurrency: usize,
     mut visit: impl FnMut(&str, Node, Vec<String>) -> Result<Vec<String>>,
 ) -> Result<()> {
-    let read = |path: String| async move { join(client.get(&path), client.children(&path)).await };
+    let read =
+        |path: String| async move { join(client.get(&path), client.all_children(&path)).await };
     walk(
         root,
         concurrency,
@@ -120,7 +121,7 @@ pub struct Listing {
 impl Listing {
     /// Lists `root` and its descendants, down to `levels` levels below it.
     pub async fn read(client: &Client, root: &str, levels: usize) -> Self {
-        let children = |path: String| async move { client.children(&path).await };
+        let children = |path: String| async move { client.all_children(&path).await };
         Self::read_with(root, levels, children).await
     }
 

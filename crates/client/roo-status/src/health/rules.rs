@@ -19,12 +19,14 @@ use roo_units::{DAY_MS, HOUR_MS, count, duration, size};
 
 use super::finding::{Finding, Severity, error, finding, note, warning};
 use super::{NoDetails, ServerReport, View};
-use crate::status::{Disk, Peer, Role, ServerStatus};
+use crate::status::{Disk, Peer, Role, ServerStatus, TreeMemory};
 pub use consistency::{DifferingSettings, by_value, differing_settings, server_names};
 
 /// A disk with less free space is an error: a new log file alone takes 64 MiB.
 const DISK_ERROR_BYTES: u64 = 1 << 30;
 const DISK_WARNING_PERCENT: u64 = 20;
+/// On a small server, large writes are refused from here on.
+const MEMORY_ERROR_PERCENT: u64 = 98;
 /// Syncs that take longer than this slow down every write.
 const SLOW_SYNC_MS: f64 = 50.0;
 const CERTIFICATE_ERROR_MS: u64 = 14 * DAY_MS;
@@ -60,6 +62,7 @@ pub enum Rule {
     WrongId,
     ConfiguredServers,
     DiskSpace,
+    Memory,
     SlowSyncs,
     Certificate,
     Backup,
@@ -139,6 +142,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     ),
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),
+    (Rule::Memory, Check::Server(memory)),
     (Rule::SlowSyncs, Check::Server(slow_syncs)),
     (Rule::Certificate, Check::Server(client_certificate)),
     (Rule::Certificate, Check::Server(peer_certificate)),
@@ -239,6 +243,20 @@ fn disk_space(
         format!("server {name}: the {files} disk has {percent} % free ({free})"),
         "a server can't accept writes once its disk is full",
         "free up space or enlarge the disk; autopurge.snapRetainCount limits old snapshots",
+    ))
+}
+
+fn memory(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
+    let TreeMemory {
+        used_bytes,
+        limit_bytes,
+    } = status.tree_memory.filter(TreeMemory::is_almost_full)?;
+    let (used, limit) = (size(used_bytes), size(limit_bytes));
+    Some(finding(
+        Severity::error_if(used_bytes > limit_bytes / 100 * MEMORY_ERROR_PERCENT),
+        format!("server {name}: znodes use {used} of memory; their limit is {limit}"),
+        "at the limit, writes that add nodes or data are refused",
+        "delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes",
     ))
 }
 

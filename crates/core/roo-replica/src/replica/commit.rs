@@ -3,6 +3,7 @@
 //! Without an ensemble, a write is committed as soon as it's on disk. In an ensemble, Zab reports
 //! when a quorum has logged it.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::iter;
 
@@ -25,6 +26,20 @@ use crate::peer_message::{PeerMessage, ToLearner};
 use crate::requests::REQUEST_BYTES;
 use crate::server::{InFlight, Origin, PendingRequest};
 use crate::sessions::TrackedSession;
+
+/// How many of a session's nodes are deleted at a time.
+const EPHEMERALS_PER_SLICE: usize = 128;
+
+/// A committed transaction that ends a session with very many nodes. It's applied in slices, so that
+/// heartbeats and leases go on. Nothing else is applied or answered until it's complete.
+#[derive(Debug)]
+pub(super) struct EndingSession {
+    /// The paths in the transaction that are still to be deleted.
+    listed: alloc::vec::IntoIter<alloc::string::String>,
+    header: TxnHeader,
+    digest: Option<TxnDigest>,
+    origin: Origin,
+}
 
 impl Replica {
     /// Whether the first entry of `in_flight` can be processed. A read may still have to wait until
@@ -62,6 +77,10 @@ impl Replica {
         loop {
             self.commit_in_flight(state, deliveries);
             self.compare_digests(state);
+            if self.ending.is_some() {
+                self.left_at_pause = left_before;
+                break;
+            }
             if deliveries.should_yield() && self.may_pause(left_before) {
                 self.left_at_pause = Some(self.ready.len());
                 break;
@@ -120,14 +139,64 @@ impl Replica {
     /// `ready` puts no back-pressure on the leader. To keep it bounded, each pause must leave fewer
     /// entries than the previous pause did (`left_before`).
     fn may_pause(&self, left_before: Option<usize>) -> bool {
-        let role = self.zab().map(Zab::role);
-        matches!(role, Some(roo_zab::effect::Role::Learning { .. }))
+        self.is_learner()
             && !self.ready.is_empty()
             && left_before.is_none_or(|before| self.ready.len() < before)
     }
 
+    fn is_learner(&self) -> bool {
+        matches!(
+            self.zab().map(Zab::role),
+            Some(roo_zab::effect::Role::Learning { .. })
+        )
+    }
+
+    /// Continues the end of a large session, if there is one. Returns false if it has paused.
+    #[inline]
+    fn continue_ending(
+        &mut self,
+        may_pause: bool,
+        state: &mut State,
+        deliveries: &mut dyn Deliveries,
+    ) -> bool {
+        let Some(mut ending) = self.ending.take() else {
+            return true;
+        };
+        let header = ending.header;
+        let may_pause = may_pause && (self.ready.is_empty() || self.is_learner());
+        let (session, progress) = (SessionId(header.client_id), &mut self.server.progress);
+        while state.tree.count_ephemerals_of(session) > EPHEMERALS_PER_SLICE {
+            if may_pause && deliveries.should_yield() {
+                self.ending = Some(ending);
+                return false;
+            }
+            state.delete_ephemerals(
+                session,
+                header.zxid,
+                &mut ending.listed,
+                EPHEMERALS_PER_SLICE,
+                &mut |state, change| {
+                    progress.step();
+                    deliveries.ephemeral_deleted(state, &header, &change);
+                },
+            );
+        }
+        let rest = Txn::CloseSession {
+            paths: Some(ending.listed.collect()),
+        };
+        self.apply(
+            state,
+            header,
+            rest,
+            ending.digest,
+            ending.origin,
+            deliveries,
+        );
+        true
+    }
+
     fn commit_in_flight(&mut self, state: &mut State, deliveries: &mut dyn Deliveries) {
-        while self.head_is_ready() {
+        while self.continue_ending(true, state, deliveries) && self.head_is_ready() {
             // Don't pause if `ready` has work: that work would overtake the rest of `in_flight`.
             if deliveries.should_yield() && self.ready.is_empty() {
                 return;
@@ -208,6 +277,7 @@ impl Replica {
         if let Some(last) = self.server.in_flight.iter().rposition(is_committed) {
             for _ in 0..=last {
                 self.serve_next(state, deliveries);
+                self.continue_ending(false, state, deliveries);
             }
         }
     }
@@ -288,11 +358,23 @@ impl Replica {
         &mut self,
         state: &mut State,
         header: TxnHeader,
-        txn: Txn,
+        mut txn: Txn,
         digest: Option<TxnDigest>,
         origin: Origin,
         deliveries: &mut dyn Deliveries,
     ) {
+        if let Txn::CloseSession { paths } = &mut txn
+            && state.tree.count_ephemerals_of(SessionId(header.client_id)) > EPHEMERALS_PER_SLICE
+        {
+            let listed = paths.take().unwrap_or_default().into_iter();
+            self.ending = Some(Box::new(EndingSession {
+                listed,
+                header,
+                digest,
+                origin,
+            }));
+            return;
+        }
         let mut changes = core::mem::take(&mut self.changes);
         changes.clear();
         let op = txn.op();
@@ -300,6 +382,7 @@ impl Replica {
         let overflows = txn.wraps_cversion();
         let ends_session = matches!(txn, Txn::CloseSession { .. });
         let applied = state.apply_with(&header, txn, &mut |state, change| {
+            self.server.progress.step();
             if ends_session {
                 deliveries.ephemeral_deleted(state, &header, &change);
             } else {
@@ -317,6 +400,7 @@ impl Replica {
         }
         self.check_digest(state, header.zxid, digest, deliveries);
         for change in &changes {
+            self.server.progress.step();
             deliveries.changed(state, header.zxid, change);
         }
         self.changes = changes;
@@ -327,7 +411,7 @@ impl Replica {
             Outcome::Nothing | Outcome::Single(_) | Outcome::Multi(_) => None,
         };
         let conn = self.respond(&header, &applied, origin, keeper.as_ref(), deliveries);
-        deliveries.applied(conn, op, &header, applied.error, &self.changes);
+        deliveries.applied(conn, op, &header, applied.first_error(), &self.changes);
         for owner in ended.iter().flat_map(TrackedSession::connections) {
             let why = if conn == Some(owner) {
                 CloseReason::SessionClosed

@@ -250,7 +250,8 @@ impl Replica {
             effect::Role::Leading { epoch } => {
                 advance_to_epoch(epoch, state, server);
                 server.track_all(now, state);
-                let proposer = Proposer::new(now, state, server.config.reaper);
+                let mut proposer = Proposer::new(now, state, server.config.reaper);
+                proposer.overlay.progress = server.progress.clone();
                 RoleState::Leading(Leader::new(epoch, proposer))
             }
             effect::Role::Learning {

@@ -1,5 +1,10 @@
 //! Sessions that an operator ends.
 
+use core::sync::atomic::{AtomicUsize, Ordering};
+
+use roo_proto::txn::CreateTxn;
+use roo_state::progress::Progress;
+
 use super::leader::with_client;
 use super::*;
 
@@ -54,4 +59,49 @@ fn a_leader_ends_the_session_of_another_servers_client() {
     }));
     leader.ack(2);
     assert!(leader.state.sessions().is_empty());
+}
+
+#[test]
+fn a_large_session_ends_in_slices_between_which_pings_are_answered() {
+    let mut learner = Server::following(config());
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&calls);
+    learner.replica.set_progress(Progress::new(move || {
+        _ = counter.fetch_add(1, Ordering::SeqCst)
+    }));
+    let create = |number| Txn::Create {
+        op: op_code::CREATE,
+        node: CreateTxn {
+            path: alloc::format!("/{number}"),
+            data: None,
+            acl: [].into(),
+            parent_cversion: number,
+        },
+        ephemeral: true,
+    };
+    learner.commit(1, 1, &Txn::Multi((1..5000).map(create).collect()));
+    assert!(
+        calls.load(Ordering::SeqCst) > 0,
+        "the multi shows no progress"
+    );
+
+    learner.clients.pause_after = Some(1);
+    let paths = Some((1..1000).map(|it| alloc::format!("/{it}")).collect());
+    learner.commit(2, 0, &Txn::CloseSession { paths });
+    learner.commit(3, 2, &Txn::Error(ErrorCode::NO_NODE));
+    learner.ping(7);
+    assert!(matches!(
+        learner.sent.last(),
+        Some(PeerMessage::Zab(Message::Pong { round: 7 }))
+    ));
+    assert!(learner.state.is_mid_transaction());
+    assert_eq!(learner.state.last_zxid(), Zxid::new(1, 1));
+
+    // A new role only begins between two transactions.
+    learner.zab(roo_zab::Event::LinkClosed { link: learner.link });
+    assert!(!learner.state.is_mid_transaction());
+    assert_eq!(
+        (learner.state.last_zxid(), learner.state.ephemeral_count()),
+        (Zxid::new(1, 3), 0)
+    );
 }

@@ -8,6 +8,7 @@ use super::*;
 use crate::rules::Rules;
 
 mod keeper;
+mod memory_limit;
 
 /// A minimal server: `ask` prepares a request, `settle` applies the pending transactions.
 struct Fixture {
@@ -527,7 +528,7 @@ fn a_tree_over_the_memory_limit_can_only_shrink() {
     fixture.ask(&create("/a", 0));
     fixture.ask(&create("/b", 0));
     fixture.settle();
-    fixture.rules.max_tree_bytes = fixture.state.tree.memory() - 1;
+    fixture.rules.max_tree_bytes = fixture.state.tree.memory();
     assert_eq!(fixture.ask(&create("/c", 0)), ErrorCode::THROTTLED_OP);
     assert_eq!(fixture.ask(&set_data("/a", -1)), ErrorCode::THROTTLED_OP);
     assert_eq!(fixture.ask(&delete("/b", -1)), ErrorCode::OK);
@@ -551,7 +552,7 @@ fn set_acl(path: &str, perms: i32, others: u8) -> Request<'_> {
 }
 
 #[test]
-fn over_the_memory_limit_only_acls_that_take_no_more_memory_can_be_set() {
+fn over_the_memory_limit_only_acls_that_the_tree_has_can_be_set() {
     let mut fixture = Fixture::new(Rules::default());
     for (path, others) in [("/a", 5), ("/b", 5), ("/c", 3)] {
         fixture.ask(&create(path, 0));
@@ -563,7 +564,7 @@ fn over_the_memory_limit_only_acls_that_take_no_more_memory_can_be_set() {
     for (path, others, expected) in [
         ("/c", 4, refused),
         ("/a", 1, refused),
-        ("/c", 2, ok),
+        ("/c", 2, refused),
         ("/c", 5, ok),
     ] {
         assert_eq!(

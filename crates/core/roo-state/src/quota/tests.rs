@@ -395,8 +395,14 @@ fn a_subtree_is_only_used_by_clients_with_a_permission_in_it() {
     }
     let users = |path: &str| -> Vec<&str> {
         let all = ["ann", "bob", "cy", "eve"].into_iter();
-        all.filter(|user| state.may_use_subtree("/p", path, &[Id::new("sasl", user)]))
-            .collect()
+        all.filter(|user| {
+            state.subtree_access(
+                "/p",
+                path,
+                &AclChecker::new(&state, &[roo_proto::acl::Id::new("sasl", user)]),
+            ) != SubtreeAccess::None
+        })
+        .collect()
     };
     for path in ["/p", "/p/missing/a", "/ /p/a"] {
         assert_eq!(users(path), ["ann"], "{path}");

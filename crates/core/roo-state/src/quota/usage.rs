@@ -12,6 +12,8 @@ pub(crate) struct Usage {
     pub(crate) nodes: i64,
     pub(crate) bytes: i64,
     pub(crate) ephemerals: i64,
+    /// See [`crate::cost`]. Deletions only count once they are applied.
+    pub(crate) cost: i64,
 }
 
 impl Usage {
@@ -20,6 +22,7 @@ impl Usage {
             nodes: -self.nodes,
             bytes: -self.bytes,
             ephemerals: -self.ephemerals,
+            cost: -self.cost,
         }
     }
 
@@ -28,6 +31,7 @@ impl Usage {
             nodes: self.nodes.saturating_add(delta.nodes),
             bytes: self.bytes.saturating_add(delta.bytes),
             ephemerals: self.ephemerals.saturating_add(delta.ephemerals),
+            cost: self.cost.saturating_add(delta.cost),
         }
     }
 }

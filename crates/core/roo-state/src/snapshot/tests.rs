@@ -24,8 +24,9 @@ fn facts(state: &State) -> Vec<String> {
             let list = tree.acls.list(tree.acl_id(id));
             let path = tree.path_of(id);
             assert_eq!(tree.find(&path), Some(id));
+            let cost = tree.cost_below(id);
             format!(
-                "{path} {:?} {:?} {list:?} {:?} {}",
+                "{path} {cost} {:?} {:?} {list:?} {:?} {}",
                 tree.data(id),
                 tree.persisted(id),
                 tree.descendant_totals(id),

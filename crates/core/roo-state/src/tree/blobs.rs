@@ -37,8 +37,8 @@ pub(crate) struct Blobs {
     /// Indexes of the chunks with a free slot, by slot size: 8 bytes, 16 bytes and so on.
     non_full: [BTreeSet<u32>; MAX_SMALL / SIZE_STEP],
     large: Slab<Box<[u8]>>,
-    /// The total length of all blobs in bytes.
-    bytes: u64,
+    /// The size of the slots that were used and are free now, in bytes.
+    spare_bytes: u64,
 }
 
 /// A chunk with slots of one size.
@@ -92,13 +92,13 @@ impl Blobs {
             vacant: Vec::new(),
             non_full: array::from_fn(|_| BTreeSet::new()),
             large: Slab::new(),
-            bytes: 0,
+            spare_bytes: 0,
         }
     }
 
-    /// The total length of all blobs in bytes.
-    pub(crate) const fn bytes(&self) -> u64 {
-        self.bytes
+    /// The memory in bytes that only blobs of the same lengths as released ones can use.
+    pub(crate) const fn spare_bytes(&self) -> u64 {
+        self.spare_bytes
     }
 
     /// The first `n` bytes of a blob.
@@ -134,7 +134,6 @@ impl Blobs {
     /// Stores a name and data as one blob.
     pub(crate) fn insert(&mut self, name: &[u8], data: &[u8]) -> Blob {
         let len = name.len() + data.len();
-        self.bytes += len as u64;
         let slot = match allocation(len) {
             Allocation::Empty => NONE,
             Allocation::Small(class) => self.insert_small(class, name, data),
@@ -162,13 +161,11 @@ impl Blobs {
                 return self.insert(name, data);
             }
         }
-        self.bytes = self.bytes + len as u64 - old.len() as u64;
         let len = u32::try_from(len).unwrap_or(u32::MAX);
         Blob { len, ..old }
     }
 
     pub(crate) fn release(&mut self, blob: Blob) {
-        self.bytes -= blob.len() as u64;
         match allocation(blob.len()) {
             Allocation::Empty => {}
             Allocation::Small(class) => self.release_small(class, blob.slot),
@@ -185,6 +182,9 @@ impl Blobs {
             None => self.allocate_chunk(class),
         };
         let chunk = &mut self.chunks[number as usize];
+        if chunk.free != END {
+            self.spare_bytes -= slot_size(class) as u64;
+        }
         let at = chunk.allocate_slot(class);
         write(chunk.slot_mut(at, class), name, data);
         if chunk.live == SLOTS {
@@ -209,11 +209,13 @@ impl Blobs {
         let chunk = &mut self.chunks[number as usize];
         let non_full = &mut self.non_full[class];
         chunk.release(at, class);
+        self.spare_bytes += slot_size(class) as u64;
         if chunk.live == SLOTS - 1 {
             non_full.insert(number);
         }
         // Keep the last chunk with free slots for the next blob.
         if chunk.live == 0 && non_full.len() > 1 {
+            self.spare_bytes -= (usize::from(chunk.first_unused) * slot_size(class)) as u64;
             *chunk = Chunk::vacant();
             non_full.remove(&number);
             self.vacant.push(number);

@@ -12,6 +12,8 @@ pub(super) struct ParentInfo {
     pzxid: i64,
     /// The total data size of the node's descendants in bytes.
     pub(super) bytes_below: u64,
+    /// The length of the descendants' paths, plus the cost of each one's ACL.
+    pub(super) overhead_below: u64,
     cversion: i32,
     pub(super) first_child: u32,
     pub(super) num_children: u32,
@@ -84,6 +86,7 @@ impl Extras {
             let parent_info = ParentInfo {
                 pzxid: node.czxid,
                 bytes_below: 0,
+                overhead_below: 0,
                 cversion: 0,
                 first_child: NONE,
                 num_children: 0,
@@ -132,6 +135,16 @@ impl Extras {
         }
     }
 
+    /// The number of nodes that have or had children.
+    pub(super) fn parents(&self) -> usize {
+        self.parent_infos.len()
+    }
+
+    /// The memory of the free slots in bytes.
+    pub(super) const fn spare_bytes(&self) -> u64 {
+        self.parent_infos.spare_bytes() + self.extra_stats.spare_bytes()
+    }
+
     /// Frees the records of a node.
     pub(super) fn release(&mut self, node: &Node) {
         let mut extra_stat = node.extras;
@@ -151,6 +164,6 @@ mod tests {
 
     #[test]
     fn records_are_small() {
-        assert_eq!((size_of::<ParentInfo>(), size_of::<ExtraStat>()), (40, 32));
+        assert_eq!((size_of::<ParentInfo>(), size_of::<ExtraStat>()), (48, 32));
     }
 }

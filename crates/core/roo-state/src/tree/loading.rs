@@ -145,7 +145,13 @@ impl Tree {
             if node.has(LIVE) {
                 let parent = NodeId(node.parent);
                 let (mut node_count, mut bytes) = (1, node.data_len() as u64);
-                if let Some(parent_info) = self.extras.parent_info(node) {
+                let mut overhead = node.name_len() as u64 + 1 + self.acls.cost(node.acl);
+                if self.extras.parent_info(node).is_some() {
+                    // The children have only added their own names.
+                    let path_len = self.path_len(NodeId(slot)) as u64;
+                    let parent_info = self.parent_info_mut(NodeId(slot));
+                    parent_info.overhead_below += u64::from(parent_info.num_children) * path_len;
+                    overhead += parent_info.overhead_below;
                     node_count += parent_info.descendants;
                     bytes += parent_info.bytes_below;
                 }
@@ -154,6 +160,7 @@ impl Tree {
                 parent_info.ephemerals_below += ephemerals;
                 parent_info.descendants += node_count;
                 parent_info.bytes_below += bytes;
+                parent_info.overhead_below += overhead;
                 self.order_if_large(NodeId(slot));
             }
         }

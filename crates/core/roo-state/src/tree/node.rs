@@ -1,4 +1,4 @@
-//! The memory layout of nodes. A node takes 56 bytes, plus 40 if it has children, and 32 if it has
+//! The memory layout of nodes. A node takes 56 bytes, plus 48 if it has children, and 32 if it has
 //! an owner or has been changed since its creation (`tree::extras`).
 
 use alloc::vec::Vec;
@@ -62,6 +62,16 @@ impl<T> Slab<T> {
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         let last = self.chunks.last().map_or(0, Vec::len);
         u32::try_from(full + last).unwrap_or(NONE)
+    }
+
+    /// The number of slots in use.
+    pub(crate) fn len(&self) -> usize {
+        self.slots() as usize - self.free.len()
+    }
+
+    /// The memory of the free slots in bytes.
+    pub(crate) const fn spare_bytes(&self) -> u64 {
+        (self.free.len() * (size_of::<T>() + size_of::<u32>())) as u64
     }
 
     pub(crate) fn insert(&mut self, value: T) -> u32 {

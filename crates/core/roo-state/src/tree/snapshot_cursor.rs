@@ -15,6 +15,9 @@ use super::{NodeId, ROOT, Tree};
 /// that name for each of them.
 const LONG_PATH_BYTES: usize = 512;
 
+/// Records that are written early are kept in pieces of this size, so that none is ever copied twice.
+const PIECE_BYTES: usize = 1 << 20;
+
 /// The progress of a running snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotCursor {
@@ -27,6 +30,10 @@ pub(crate) struct SnapshotCursor {
     /// Records written early because their nodes were about to change. They belong to the next
     /// slice.
     pub(crate) out: Vec<u8>,
+    /// Earlier contents of `out`, oldest first.
+    pieces: VecDeque<Vec<u8>>,
+    /// The size of `pieces` and `deferred`.
+    backlog_bytes: usize,
     /// Nodes with long paths, and the rest of their records. Ancestors still come first, because
     /// everything below a long path has a long path, too.
     deferred: VecDeque<(NodeId, Vec<u8>)>,
@@ -43,6 +50,8 @@ impl SnapshotCursor {
             end,
             done: vec![0; end as usize / 64 + 1],
             out: Vec::new(),
+            pieces: VecDeque::new(),
+            backlog_bytes: 0,
             deferred: VecDeque::new(),
             names: BTreeMap::new(),
         }
@@ -68,11 +77,28 @@ impl SnapshotCursor {
 
     pub(crate) fn before_change(&mut self, tree: &Tree, id: NodeId) {
         self.write(tree, id);
+        if self.out.len() >= PIECE_BYTES {
+            self.out.shrink_to_fit();
+            self.backlog_bytes += self.out.len();
+            self.pieces.push_back(core::mem::take(&mut self.out));
+        }
         if !self.deferred.is_empty() {
             let node = tree.at(id);
             let name = || (NodeId(node.parent), tree.name_of(node).into());
             self.names.entry(id).or_insert_with(name);
         }
+    }
+
+    /// The size of the records that were written early, and wait for later slices.
+    pub(crate) const fn backlog_bytes(&self) -> u64 {
+        self.backlog_bytes as u64
+    }
+
+    /// Takes the oldest piece of records. All pieces precede `out`.
+    pub(crate) fn take_piece(&mut self) -> Option<Vec<u8>> {
+        self.pieces
+            .pop_front()
+            .inspect(|piece| self.backlog_bytes -= piece.len())
     }
 
     /// Whether every node has been written to `out`.
@@ -83,6 +109,7 @@ impl SnapshotCursor {
     /// Writes a deferred record, or else visits the next slot.
     pub(crate) fn advance(&mut self, tree: &Tree) {
         if let Some((id, content)) = self.deferred.pop_front() {
+            self.backlog_bytes -= content.len();
             self.put_former_path(tree, id);
             self.out.extend_from_slice(&content);
             if self.deferred.is_empty() {
@@ -130,6 +157,7 @@ impl SnapshotCursor {
             if tree.path_len(node) > LONG_PATH_BYTES {
                 let mut content = Vec::new();
                 put_content(tree, node, &mut content);
+                self.backlog_bytes += content.len();
                 self.deferred.push_back((node, content));
             } else {
                 put_node(tree, node, &mut self.out);

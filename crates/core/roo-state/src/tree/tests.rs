@@ -36,7 +36,7 @@ fn invalid_paths_do_not_exist() {
 }
 
 #[test]
-fn a_node_needs_as_much_memory_below_a_long_path() {
+fn a_node_costs_its_whole_path() {
     let mut tree = Tree::new(Rules::default(), 3);
     let long = format!("/{}", "x".repeat(200));
     let mut grows = |parent: &str| {
@@ -48,7 +48,7 @@ fn a_node_needs_as_much_memory_below_a_long_path() {
         assert_eq!(tree.memory(), before);
         grown
     };
-    assert_eq!(grows("/p"), grows(&long));
+    assert_eq!(grows("/p") + 199, grows(&long));
 }
 
 #[test]

@@ -32,7 +32,8 @@ pub struct Meters {
 struct SubtreeUsage {
     meter: usize,
     watches: isize,
-    is_admitted: bool,
+    /// The meter that counts them, once the watcher is admitted.
+    counted_by: Option<usize>,
 }
 
 impl Meters {
@@ -55,6 +56,20 @@ impl Meters {
         &self.counts
     }
 
+    /// The meters that count watches of a watcher.
+    pub fn meters_of(&self, watcher: WatcherId) -> impl Iterator<Item = usize> {
+        let usages = self.usages.get(&watcher).into_iter().flatten();
+        let subtrees = usages
+            .filter(|it| it.watches > 0)
+            .filter_map(|it| it.counted_by);
+        subtrees.chain(
+            self.watchers
+                .get(&watcher)
+                .into_iter()
+                .flat_map(|it| it.iter().copied()),
+        )
+    }
+
     /// Whether a count has changed since the last call.
     pub const fn take_changed(&mut self) -> bool {
         core::mem::replace(&mut self.is_changed, false)
@@ -73,7 +88,7 @@ impl Meters {
             && let Some(usage) = self.usage(watcher, meter)
         {
             usage.watches += delta;
-            if usage.is_admitted {
+            if let Some(meter) = usage.counted_by {
                 self.change(meter, delta);
             }
         }
@@ -88,21 +103,26 @@ impl Meters {
             usages.push(SubtreeUsage {
                 meter,
                 watches: 0,
-                is_admitted: false,
+                counted_by: None,
             });
         }
         usages.iter_mut().find(|usage| usage.meter == meter)
     }
 
-    /// Makes a subtree's meter count a watcher's existing and future watches in that subtree.
-    pub fn admit(&mut self, watcher: WatcherId, meter: usize) {
-        if let Some(usage) = self
-            .usage(watcher, meter)
-            .filter(|usage| !usage.is_admitted)
-        {
-            usage.is_admitted = true;
-            let watches = usage.watches;
+    /// Makes `meter` count a watcher's existing and future watches in the subtree whose own meter is
+    /// `subtree`. Once that one counts them, no other takes them over.
+    pub fn admit(&mut self, watcher: WatcherId, subtree: usize, meter: usize) {
+        let is_open = |usage: &&mut SubtreeUsage| {
+            usage
+                .counted_by
+                .is_none_or(|it| it != subtree && it != meter)
+        };
+        if let Some(usage) = self.usage(watcher, subtree).filter(is_open) {
+            let (watches, before) = (usage.watches, usage.counted_by.replace(meter));
             self.change(meter, watches);
+            if let Some(before) = before {
+                self.change(before, -watches);
+            }
         }
     }
 

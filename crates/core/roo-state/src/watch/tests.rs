@@ -33,8 +33,12 @@ fn changed(path: &str) -> Change {
 
 fn fired(table: &mut WatchTable, change: &Change) -> Vec<String> {
     let mut events = Vec::new();
-    table.fire(change, &mut |watcher, event, path, _| {
-        events.push(format!("{} {event:?} {path}", watcher.0));
+    table.fire(change, &mut |watchers, event, path, _| {
+        events.extend(
+            watchers
+                .iter()
+                .map(|it| format!("{} {event:?} {path}", it.0)),
+        );
     });
     events
 }
@@ -154,7 +158,7 @@ fn meters_count_watches_by_subtree_and_by_watcher() {
     table.add(WatcherId(1), "/a/x", Modes::DATA);
     table.add(WatcherId(1), "/ab", Modes::DATA);
     let subtrees = [("/a", 0), ("/a/in", 1)].map(|(path, meter)| (path.into(), meter));
-    table.set_meters(Some(Meters::new(3, subtrees.into())), |_, _| true);
+    table.set_meters(Some(Meters::new(3, subtrees.into())), |_, _| Some(0));
     let counts = |table: &mut WatchTable| table.meters().unwrap().counts().to_vec();
     assert_eq!(counts(&mut table), [1, 0, 0], "those from before count");
     table.assign_meters(WatcherId(1), [2].into());
@@ -165,7 +169,10 @@ fn meters_count_watches_by_subtree_and_by_watcher() {
     table.add(WatcherId(2), "/a", Modes::RECURSIVE);
     assert_eq!(counts(&mut table), [1, 0, 3], "they aren't admitted there");
     for (watcher, meter) in [(1, 1), (2, 0), (2, 0)] {
-        table.meters().unwrap().admit(WatcherId(watcher), meter);
+        table
+            .meters()
+            .unwrap()
+            .admit(WatcherId(watcher), meter, meter);
     }
     assert_eq!(counts(&mut table), [2, 1, 3]);
     assert!(table.meters().unwrap().take_changed());
@@ -195,4 +202,30 @@ fn a_visit_in_parts_finds_each_watch_once() {
         parts.push(part);
     }
     assert_eq!(parts, [&[1, 2][..], &[1], &[2]]);
+}
+
+#[test]
+fn recursive_watches_have_a_maximum_depth_but_their_events_do_not() {
+    let mut table = WatchTable::new();
+    for depth in 0..=101 {
+        let path = if depth == 0 {
+            "/".into()
+        } else {
+            "/a".repeat(depth as usize)
+        };
+        assert_eq!(
+            table.add(WatcherId(depth), &path, Modes::RECURSIVE),
+            depth <= 100
+        );
+    }
+    assert_eq!(fired(&mut table, &changed(&"/a".repeat(500))).len(), 101);
+}
+
+#[test]
+fn a_path_counts_once_for_all_its_watchers() {
+    let (mut table, path) = (WatchTable::new(), "/a".repeat(500));
+    (0..10).for_each(|it| _ = table.add(WatcherId(it), &path, Modes::DATA));
+    assert!(table.bytes() < 2 * path.len());
+    fired(&mut table, &changed(&path));
+    assert_eq!(table.bytes(), 0);
 }

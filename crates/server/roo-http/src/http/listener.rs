@@ -137,6 +137,7 @@ pub(super) struct Listener {
 
 impl Listener {
     pub(super) fn new(config: &AdminConfig, state: Arc<AppState>) -> Self {
+        let memory = state.memory;
         Self {
             timeout: state.timeout.clone(),
             router: router(&state),
@@ -144,10 +145,10 @@ impl Listener {
             tls: config.certificates.clone(),
             accepts_plain: !config.force_https,
             connection_permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            http2_memory: Pool::new(config.api_http2_max_bytes),
+            http2_memory: Pool::new(memory.http2_connections),
             memory_sample: Mutex::new((Instant::now(), false)),
             requests: Arc::new(Semaphore::new(limits::API_REQUESTS)),
-            request_budget: RequestBudget::new(config.api_max_streams),
+            request_budget: RequestBudget::new(config.api_max_streams, memory.api_queues),
             warning: LogLimiter::default(),
             clock: Clock::new(),
             requests_per_address: KeyedSemaphore::new(limits::API_REQUESTS / 2),
@@ -258,7 +259,7 @@ impl Listener {
             let resident = roo_os::process::own_status().map_or(0, |own| own.resident_bytes);
             *sample = (
                 Instant::now(),
-                resident > backend.admin.shared.memory.limit() / 10 * 9,
+                resident > backend.admin.shared.memory.budget.limit / 10 * 9,
             );
         }
         sample.1
@@ -273,7 +274,7 @@ impl Listener {
         self.state.count(|it| &it.http2_memory);
         self.timeout.shorten();
         if self.warning.is_due(self.clock.now()) {
-            tracing::warn!(%client, "closed a connection with HTTP/2: admin.api.http2MaxBytes is reached; raise it if there are many gRPC clients, or memoryLimitBytes if memory is short");
+            tracing::warn!(%client, "closed a connection with HTTP/2: their buffers exceed their share of memoryLimitBytes; raise it if there are many gRPC clients");
         }
         Err(io::ErrorKind::QuotaExceeded.into())
     }

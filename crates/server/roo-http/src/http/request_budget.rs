@@ -13,10 +13,6 @@ use roo_base::limits;
 use roo_gateway::KeyedSemaphore;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The total bytes for the heads of unanswered requests. One client address gets at most half. At
-/// the limit, requests are rejected and slow clients are disconnected.
-const API_HEADS_BYTES: usize = 64 * 1024 * 1024;
-
 /// The approximate overhead of a decoded header or query parameter, in addition to its text.
 const FIELD_BYTES: usize = 128;
 
@@ -71,9 +67,10 @@ pub(super) struct RequestBudget {
 
 impl RequestBudget {
     /// Creates a budget for `max_streams` long-lived watches and sessions, plus ordinary requests.
-    pub(super) fn new(max_streams: usize) -> Self {
+    /// If heads take more than `head_bytes`, requests are rejected and slow clients are disconnected.
+    pub(super) fn new(max_streams: usize, head_bytes: usize) -> Self {
         Self {
-            head_bytes: Pool::new(API_HEADS_BYTES),
+            head_bytes: Pool::new(head_bytes),
             streams: Pool::new(max_streams + 2 * limits::API_REQUESTS),
         }
     }

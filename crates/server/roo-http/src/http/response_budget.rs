@@ -19,6 +19,9 @@ use roo_gateway::AdaptiveTimeout;
 use roo_gateway::http::with_guard;
 use tokio::sync::Semaphore;
 
+/// A larger chunk counts as this many bytes, so that it fits into the smallest budget.
+const MAX_RESERVED_BYTES: usize = 4 << 20;
+
 /// Tracks the response chunks of one connection that the client hasn't read yet.
 pub(super) struct ResponseBudget {
     /// The memory budget for unread responses, shared by all connections, in KiB.
@@ -58,7 +61,7 @@ impl ResponseBudget {
     /// Waits until memory is reserved for `data`. The returned bytes keep the reservation and
     /// `guards` alive until they are dropped.
     async fn reserve(self: Arc<Self>, data: Bytes, guards: Arc<Extensions>) -> Bytes {
-        let size = data.len().min(limits::API_MEMORY_BYTES[0] - 1024) / 1024 + 1;
+        let size = data.len().min(MAX_RESERVED_BYTES) / 1024 + 1;
         let memory = self.timeout.acquire(&self.memory, size).await;
         with_guard(data, (memory, guards))
     }

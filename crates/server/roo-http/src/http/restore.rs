@@ -160,7 +160,8 @@ async fn forward_upload(
 ) {
     let (mut discarded, mut bytes_since_reset) = (0, 0);
     let mut deadline = timeout.deadline();
-    while !body.is_end_stream() && discarded < limits::ADMIN_RESPONSES_BYTES {
+    const MAX_DISCARDED_BYTES: usize = 64 << 20;
+    while !body.is_end_stream() && discarded < MAX_DISCARDED_BYTES {
         let part = tokio::select! {
             // Poll the body first: data that arrived while the server was busy must not time out.
             biased;

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use axum::body::Body;
 use bytes::Bytes;
 use roo_base::limits;
+use roo_base::memory::MemoryBudget;
 use roo_config::admin::AdminConfig;
 use roo_gateway::http::with_guard;
 use roo_gateway::{AdaptiveTimeout, Gateway};
@@ -35,6 +36,7 @@ pub(super) struct AppState {
     /// Where the port listens.
     pub(super) address: SocketAddr,
     pub(super) config: AdminConfig,
+    pub(super) memory: MemoryBudget,
     pub(super) timeout: AdaptiveTimeout,
     /// Empty until the server has loaded its data.
     backend: OnceLock<Backend>,
@@ -62,30 +64,31 @@ pub(crate) struct Backend {
 }
 
 impl AppState {
-    pub(super) fn new(config: AdminConfig, pages: RouteSet, address: SocketAddr) -> Self {
+    pub(super) fn new(
+        config: AdminConfig,
+        memory: MemoryBudget,
+        pages: RouteSet,
+        address: SocketAddr,
+    ) -> Self {
         Self {
             pages,
             address,
             rate_limits: RateLimits::new(config.rate_limit),
             timeout: AdaptiveTimeout::new(config.idle_timeout),
             config,
+            memory,
             backend: OnceLock::new(),
             command_permits: Arc::new(Semaphore::new(limits::ADMIN_COMMANDS)),
             metrics_permits: Arc::new(Semaphore::new(METRICS_REQUESTS)),
             restore_permit: Arc::new(Semaphore::new(1)),
-            http2_memory: Arc::new(Semaphore::new(limits::API_MEMORY_BYTES[0] / 1024)),
-            response_memory: Arc::new(Semaphore::new(limits::ADMIN_RESPONSES_BYTES / 1024)),
+            http2_memory: Arc::new(Semaphore::new(memory.api_messages / 1024)),
+            response_memory: Arc::new(Semaphore::new(memory.api_queues / 1024)),
         }
     }
 
     pub(super) fn attach_backend(&self, backend: Backend) {
         if self.pages == RouteSet::All {
             backend.gateway.share_timeout(&self.timeout);
-            let Admin { shared, config, .. } = &*backend.admin;
-            // `new` could only grant the minimum budget, `API_MEMORY_BYTES[0]`. Add the rest.
-            let more = shared.memory.api_budget_bytes(config.jute_max_buffer)
-                - limits::API_MEMORY_BYTES[0];
-            self.http2_memory.add_permits(more / 1024);
         }
         // This can't fail, because the backend is attached only once.
         let _ = self.backend.set(backend);
@@ -98,7 +101,7 @@ impl AppState {
     /// Waits until memory is reserved for a response. The returned body releases it when dropped.
     pub(super) async fn reserve_response(&self, body: impl Into<Bytes>) -> Body {
         let body = body.into();
-        let size = body.len().min(limits::ADMIN_RESPONSES_BYTES) / 1024;
+        let size = body.len().min(self.memory.api_queues) / 1024;
         let permit = self.timeout.acquire(&self.response_memory, size).await;
         with_guard(body, permit).into()
     }

@@ -463,7 +463,7 @@ fn a_feed_lists_and_continues_after_any_event() {
 
 #[test]
 fn the_listing_of_a_feed_takes_limited_memory() {
-    let server = Server::start(|config| config.admin.api_streams_max_bytes = 40_000);
+    let server = Server::start(|config| config.memory.api_streams = 40_000);
     server.send("PUT", "/v1/nodes/a", "", &[b'a'; 50_000]);
     assert_refused(&server.get("/v1/feed/a"), 429, "THROTTLED_OP");
 }
@@ -620,7 +620,7 @@ fn a_watch_sees_the_change_in_the_next_request() {
 
 #[test]
 fn what_streams_keep_takes_limited_memory() {
-    let server = Server::start(|config| config.admin.api_streams_max_bytes = 40_000);
+    let server = Server::start(|config| config.memory.api_streams = 40_000);
     let session = |first: Value| {
         let mut socket = Socket::open(&server);
         let opened = socket.call(&first);

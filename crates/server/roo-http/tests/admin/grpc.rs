@@ -305,10 +305,10 @@ async fn the_limits_of_the_api_have_settings_that_the_log_names() {
     assert!(String::from_utf8_lossy(&replies).contains("can have 1 watches"));
     await_log("admin.api.maxWatchesPerSession");
 
-    let server = Server::start(|config| config.admin.api_streams_max_bytes = 1000);
+    let server = Server::start(|config| config.memory.api_streams = 1000);
     let (replies, _) = call_with(&mut connect(&server).await, method, &messages, te).await;
     assert!(String::from_utf8_lossy(&replies).contains("take too much memory"));
-    await_log("admin.api.streamsMaxBytes");
+    await_log("raise memoryLimitBytes");
 
     let server = Server::start(|config| config.admin.api_max_streams = 2);
     let mut sender = connect(&server).await;
@@ -390,7 +390,7 @@ async fn an_address_can_leave_only_so_many_responses_unread() {
 
 #[tokio::test]
 async fn an_address_has_half_of_the_memory_for_connections() {
-    let server = Server::start(|config| config.admin.api_http2_max_bytes = 1 << 20);
+    let server = Server::start(|config| config.memory.http2_connections = 1 << 20);
     let alive = || Request::get("http://localhost/livez").body(Full::default());
     let mut open = Vec::new();
     for _ in 0..512 / 96 {
@@ -400,7 +400,7 @@ async fn an_address_has_half_of_the_memory_for_connections() {
     }
     let mut refused = connect(&server).await;
     assert!(refused.send_request(alive().unwrap()).await.is_err());
-    await_log("admin.api.http2MaxBytes");
+    await_log("closed a connection with HTTP/2");
     server.await_limit("http2_memory");
     assert_eq!(server.get("/livez").status, 200);
 }
@@ -414,7 +414,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 #[tokio::test]
 async fn frames_that_nobody_reads_take_limited_memory() {
     let server = Server::start(|config| {
-        config.admin.api_http2_max_bytes = 4 << 20;
+        config.memory.http2_connections = 4 << 20;
         config.admin.idle_timeout = WAIT_TIMEOUT * 10;
     });
     let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
@@ -438,5 +438,5 @@ async fn frames_that_nobody_reads_take_limited_memory() {
     let _ = socket.write_all(&bytes).await;
     let closed = timeout(WAIT_TIMEOUT, socket.read_to_end(&mut Vec::new())).await;
     assert!(closed.is_ok(), "the connection is still open");
-    await_log("admin.api.http2MaxBytes");
+    await_log("closed a connection with HTTP/2");
 }

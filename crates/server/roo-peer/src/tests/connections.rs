@@ -283,3 +283,25 @@ fn servers_can_listen_on_all_interfaces() {
     let addresses = server.links.local_addresses();
     assert!(addresses.iter().all(|it| it.ip().is_unspecified()));
 }
+
+#[test]
+fn a_keep_alive_is_a_sign_of_life_and_no_message() {
+    let (one, two, _between) = pair_with_proxy(parameters);
+    two.links.open(LinkId(2), ServerId(1));
+    next!(one, PeerEvent::LinkAccepted { link, .. } => link);
+    for (from, to) in [(&one, &two), (&two, &one)] {
+        let before = *to.inbox.receiving.lock();
+        let report = || {
+            from.links.keep_alive();
+            *to.inbox.receiving.lock()
+        };
+        await_value("reports", report, |count| *count > before + 10);
+        assert_eq!(
+            count!(
+                to,
+                PeerEvent::Received { .. } | PeerEvent::LinkClosed { .. }
+            ),
+            0
+        );
+    }
+}

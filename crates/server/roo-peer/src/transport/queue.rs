@@ -27,6 +27,8 @@ struct State {
     bytes: usize,
     /// The number of batches that the writer has taken.
     batches_taken: u64,
+    /// Whether the writer must send a batch, even an empty one.
+    is_keep_alive_due: bool,
     status: QueueState,
     writer: Option<Waker>,
 }
@@ -72,6 +74,7 @@ impl SendQueue {
                 messages: VecDeque::new(),
                 bytes: 0,
                 batches_taken: 0,
+                is_keep_alive_due: false,
                 status: QueueState::Open,
                 writer: None,
             }),
@@ -94,6 +97,13 @@ impl SendQueue {
         }
         wake_writer(state);
         Ok(())
+    }
+
+    /// Makes the writer send an empty batch, unless there are messages.
+    pub(crate) fn keep_alive(&self) {
+        let mut state = self.state.lock();
+        state.is_keep_alive_due = true;
+        wake_writer(state);
     }
 
     /// Adds a message, after waiting for room.
@@ -167,7 +177,7 @@ impl SendQueue {
     /// Takes the next messages: at least one, and up to [`BATCH_BYTES`].
     pub(crate) fn poll_batch(&self, context: &mut Context<'_>) -> Poll<Batch> {
         let mut state = self.state.lock();
-        if state.messages.is_empty() {
+        if !std::mem::take(&mut state.is_keep_alive_due) && state.messages.is_empty() {
             state.messages.shrink_to(IDLE_CAPACITY);
             return match std::mem::replace(&mut state.status, QueueState::Gone) {
                 QueueState::Open => {

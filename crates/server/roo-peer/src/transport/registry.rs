@@ -217,6 +217,13 @@ impl Registry {
         Ok(())
     }
 
+    pub(crate) fn keep_alive(&self) {
+        self.links
+            .lock()
+            .values()
+            .for_each(|link| link.queue.keep_alive());
+    }
+
     /// Ends a link whose connection is lost.
     pub(crate) fn on_connection_lost(&self, link: &Link) {
         link.queue.abandon();

@@ -95,7 +95,7 @@ impl Admin {
         let state = self.shared.state.read();
         let owners: Vec<SessionId> = state.sessions_with_ephemerals().collect();
         drop(state);
-        let mut bytes = 0;
+        let (mut bytes, mut left) = (0, self.shared.memory.budget.listing);
         let mut shorten = |path: String| {
             bytes += path.len();
             if bytes <= limits::LISTED_PATHS_BYTES || path.len() <= SHORTENED_PATH_BYTES {
@@ -108,7 +108,11 @@ impl Admin {
         let paths = |owner: SessionId| {
             let state = self.shared.state.read();
             let paths = state.ephemerals(owner).map(&mut shorten);
-            (owner.0, paths.collect())
+            let mut listed =
+                Vec::from_iter(paths.take_while(|path| super::fits_listing(&mut left, path)));
+            let omitted = state.tree.count_ephemerals_of(owner) - listed.len();
+            listed.extend((omitted > 0).then(|| format!("... and {omitted} more")));
+            (owner.0, listed)
         };
         Pairs(owners.into_iter().map(paths).collect())
     }

@@ -58,6 +58,8 @@ pub(super) struct HealthWatch {
     last_checked: Option<Time>,
     /// The time of the newest damage for which a "failing disk" error has been logged.
     reported: Option<WallTime>,
+    /// When the last warning about memory was logged.
+    memory_warning: Option<Time>,
 }
 
 impl HealthWatch {
@@ -69,6 +71,7 @@ impl HealthWatch {
             return;
         }
         self.last_checked = Some(now);
+        self.check_memory(admin, now);
         let (health, now) = (
             admin.shared.health.lock().clone(),
             admin.shared.clock.wall(),
@@ -84,5 +87,22 @@ impl HealthWatch {
             );
         }
         forced_recovery::check_mailbox(&admin.shared);
+    }
+
+    fn check_memory(&mut self, admin: &Admin, now: Time) {
+        let state = admin.shared.state.read_within(std::time::Duration::ZERO);
+        if let Some(memory) = state.map(|it| super::local_status::tree_memory(&it, &admin.config))
+            && memory.is_almost_full()
+            && self
+                .memory_warning
+                .is_none_or(|at| now.millis_since(at) >= roo_units::HOUR_MS)
+        {
+            self.memory_warning = Some(now);
+            tracing::warn!(
+                used_mb = memory.used_bytes >> 20,
+                limit_mb = memory.limit_bytes >> 20,
+                "znodes use most of their memory, and at the limit, creates fail: delete nodes, or raise memoryLimitBytes"
+            );
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
@@ -33,7 +33,9 @@ fn run(admin: &Admin, stop: &Receiver<()>) {
     let mut leaderless_warning = LeaderlessWarning::default();
     let stall_warning = LogLimiter::default();
     let rival_error = LogLimiter::default();
+    let mut release_at = Instant::now();
     loop {
+        release_free_memory(&admin.shared, &mut release_at);
         warn_of_stalled_disk(&admin.shared, &stall_warning);
         leaderless_warning.check(admin);
         log_rival_leader(admin, &rival_error);
@@ -44,6 +46,20 @@ fn run(admin: &Admin, stop: &Receiver<()>) {
         if stop.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
             return;
         }
+    }
+}
+
+/// Returns free memory to the system while the process uses over half of its limit. Deleted nodes leave
+/// holes in the heap that larger ones can't use.
+fn release_free_memory(shared: &Shared, next_at: &mut Instant) {
+    /// Other threads may wait for the allocator meanwhile, so pause for this many times as long.
+    const PAUSE_FACTOR: u32 = 20;
+    let began = Instant::now();
+    let is_large =
+        |own: roo_os::process::Status| own.resident_bytes > shared.memory.budget.limit / 2;
+    if began >= *next_at && roo_os::process::own_status().is_some_and(is_large) {
+        roo_os::memory::release_free_pages();
+        *next_at = began + began.elapsed() * PAUSE_FACTOR;
     }
 }
 

@@ -6,12 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roo_base::limits;
+use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership;
 use roo_proto::ids::Time;
+use roo_state::state::State;
 use roo_status::status::{
     BackupStatus, Disk, EnsembleStatus, Latency, Learner, Peer, Product, Refusal, Role,
-    ServerStatus, Timeline,
+    ServerStatus, Timeline, TreeMemory,
 };
 use roo_store::disk::Space;
 use roo_telemetry::stats;
@@ -37,6 +39,7 @@ impl Admin {
         let stats = &shared.stats;
         let counters = &stats.counters;
         let state = shared.state.read_within(STATE_LOCK_TIMEOUT);
+        let tree_memory = state.as_ref().map(|it| tree_memory(it, &self.config));
         let tree = state.map(|state| {
             let nodes = state.tree.node_count() + 1;
             (state.last_zxid(), state.sessions().len(), nodes)
@@ -67,6 +70,7 @@ impl Admin {
             snapshot_disk: disk_usage.snapshot_space.map(disk),
             client_port: self.client_address().map(|address| address.port()),
             secure_client_port: secure_address.map(|address| address.port()),
+            tree_memory,
             is_disk_full: self.is_disk_full(),
             disk_days: self.disk_forecast.days_until_full(),
             client_certificate_ms: self.client_certificate_left().map(millis),
@@ -211,6 +215,14 @@ const fn learner(link: &LinkStatus) -> Learner {
         is_joining: link.joining,
         is_silent: link.silent,
         acknowledged: Some(link.acked),
+    }
+}
+
+pub(super) fn tree_memory(state: &State, config: &ServerConfig) -> TreeMemory {
+    let limit_bytes = crate::storage::max_tree_bytes(config);
+    TreeMemory {
+        used_bytes: state.tree.used_memory(limit_bytes),
+        limit_bytes,
     }
 }
 

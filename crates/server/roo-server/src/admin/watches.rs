@@ -51,9 +51,23 @@ impl Admin {
         }
     }
 
+    /// Like [`Self::each_watch`], for as many as fit into a response. The others' sessions get the path "...".
+    fn each_listed_watch(&self, mut f: impl FnMut(&str, SessionId)) {
+        let (mut left, mut incomplete) = (self.shared.memory.budget.listing, BTreeSet::new());
+        self.each_watch(|path, session| {
+            if super::fits_listing(&mut left, path) {
+                f(path, session);
+            } else if incomplete.insert(session) {
+                f("...", session);
+            }
+        });
+    }
+
     pub(super) fn watches_by_session(&self) -> BTreeMap<i64, Vec<String>> {
         let mut sessions: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        self.each_watch(|path, session| sessions.entry(session.0).or_default().push(path.into()));
+        self.each_listed_watch(|path, session| {
+            sessions.entry(session.0).or_default().push(path.into())
+        });
         sessions
     }
 
@@ -63,7 +77,9 @@ impl Admin {
 
     pub(super) fn watches_by_path(&self) -> BTreeMap<String, Vec<i64>> {
         let mut paths: BTreeMap<String, Vec<i64>> = BTreeMap::new();
-        self.each_watch(|path, session| paths.entry(path.into()).or_default().push(session.0));
+        self.each_listed_watch(|path, session| {
+            paths.entry(path.into()).or_default().push(session.0)
+        });
         paths
     }
 

@@ -20,12 +20,14 @@ use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, MultiReadOp, Request, RequestHeader};
 use roo_replica::lease::Lease;
+use roo_state::id_index::AclChecker;
+use roo_state::quota::SubtreeAccess;
 use roo_state::watch::WatcherId;
 
 use crate::client::connection::{Connection, Phase};
 use crate::client::serving::Round;
 use crate::client::work_budget;
-use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser};
+use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser, payer_of};
 
 /// Caches the tenants to which a connection belongs because of its identities.
 #[derive(Debug)]
@@ -59,10 +61,9 @@ struct TenantShare {
     tenant: usize,
     /// How many of the request's operations are the tenant's.
     operations: u64,
-    /// Whether the client has a permission in the tenant's subtree for at least one operation. If
-    /// so, all of these operations are charged, because one in a multi can change what the next one
-    /// may do.
-    is_permitted: bool,
+    /// The most that the client may do in the tenant's subtree, over all these operations: one in a multi
+    /// can change what the next one may do.
+    access: SubtreeAccess,
 }
 
 /// The connections of an I/O thread that are delayed by a rate limit or by an outdated lease.
@@ -73,6 +74,8 @@ pub(crate) struct Delays {
     /// The slots of the connections that wait for a newer lease than `old_lease`.
     pub awaiting_lease: BTreeSet<usize>,
     pub old_lease: Option<Lease>,
+    /// Whether some of them wait for the end of a partly applied transaction instead.
+    pub awaits_transaction: bool,
     /// The tenants of the current request.
     shares: Vec<TenantShare>,
 }
@@ -81,16 +84,18 @@ pub(crate) struct Delays {
 fn add_operation(
     shares: &mut Vec<TenantShare>,
     tenant: usize,
-    is_permitted: impl FnOnce() -> bool,
+    access: impl FnOnce() -> SubtreeAccess,
 ) {
     if let Some(share) = shares.iter_mut().find(|share| share.tenant == tenant) {
         share.operations += 1;
-        share.is_permitted = share.is_permitted || is_permitted();
+        if share.access != SubtreeAccess::Write {
+            share.access = share.access.max(access());
+        }
     } else {
         shares.push(TenantShare {
             tenant,
             operations: 1,
-            is_permitted: is_permitted(),
+            access: access(),
         });
     }
 }
@@ -166,8 +171,7 @@ fn watched_path<'r>(request: &'r Request<'_>) -> Option<&'r str> {
     }
 }
 
-/// Whether an operation can set a new watch. This excludes setWatches: watches that a client
-/// restores after reconnecting are always accepted.
+/// Whether an operation can set a new watch. For setWatches, see `has_restored_too_many`.
 const fn may_watch(op: i32) -> bool {
     matches!(
         op,
@@ -378,21 +382,23 @@ impl<'a> Round<'a> {
             return;
         }
         let (state, shares) = (self.state, &mut self.delays.shares);
-        let mut operations = 0;
+        let (mut operations, client) = (0, AclChecker::new(state, &conn.ids));
         each_path(op, body, self.config.max_record_bytes(), &mut |path| {
             operations += 1;
             if let Some((root, tenant)) = tenants.subtree_of(state, path) {
-                add_operation(shares, tenant, || {
-                    state.may_use_subtree(root, path, &conn.ids)
-                });
+                add_operation(shares, tenant, || state.subtree_access(root, path, &client));
             }
         });
-        shares.retain(|share| share.is_permitted);
-        if let Some(meters) = self.io.watches.meters() {
-            for share in &*shares {
-                meters.admit(WatcherId(slot), share.tenant);
+        shares.retain_mut(|share| {
+            let Some(payer) = payer_of(share.tenant, share.access) else {
+                return false;
+            };
+            if let Some(meters) = self.io.watches.meters() {
+                meters.admit(WatcherId(slot), share.tenant, payer);
             }
-        }
+            share.tenant = payer;
+            true
+        });
         let is_too_long = op == op_code::MULTI_READ && operations > state.rules.reads.max_ops;
         if is_too_long || is_set_watches(op) {
             // Neither an oversized multiRead nor a setWatches reads any data in the subtrees.
@@ -406,7 +412,7 @@ impl<'a> Round<'a> {
                 .map(|tenant| TenantShare {
                     tenant: *tenant,
                     operations: operations as u64,
-                    is_permitted: true,
+                    access: SubtreeAccess::Write,
                 }),
         );
     }
@@ -440,6 +446,35 @@ impl<'a> Round<'a> {
             *added > 0 && (tenant.usage.watches() as u64).saturating_add(*added) > *max
         });
         full.map(|(tenant, max, _)| (tenant, max))
+    }
+
+    /// Whether a setWatches has taken one of the connection's tenants beyond its limit. A resumed session
+    /// may exceed it: the clients of all other servers may have moved here, and its own previous connection
+    /// may still count.
+    pub(super) fn has_restored_too_many(&mut self, slot: u32, conn: &Connection) -> bool {
+        let Some(tenants) = self.tenants else {
+            return false;
+        };
+        tenants.publish_watch_counts(self.io_index, &mut self.io.watches);
+        let servers = || self.shared.ensemble.active.lock().members.len().max(1) as u64;
+        let factor = if conn.is_resumed { servers() + 1 } else { 1 };
+        let full = self.io.watches.meters().and_then(|meters| {
+            let own = meters
+                .meters_of(WatcherId(slot))
+                .filter_map(|it| tenants.all.get(it));
+            own.filter_map(|tenant| Some((tenant, tenant.limits.watches?)))
+                .find(|(tenant, max)| tenant.usage.watches() as u64 > max.saturating_mul(factor))
+        });
+        if let Some((tenant, max)) = full {
+            tenant.usage.watches_refused.fetch_add(1, Ordering::Relaxed);
+            self.warn(
+                conn,
+                tenant,
+                "closed a client that restores too many watches",
+                ("watches", max),
+            );
+        }
+        full.is_some()
     }
 
     fn warn(&self, conn: &Connection, tenant: &Tenant, what: &str, limit: Limit) {

@@ -26,9 +26,13 @@ use crate::client::stream::Stream;
 use crate::client::transport::Transport;
 use crate::client::work_budget::WorkBudget;
 use crate::shared::io_handle::NO_SESSION;
+use crate::shared::large_writes::Ticket;
 
 /// The maximum number of slices in one vectored write.
 const WRITE_PIECES: usize = 32;
+
+/// The memory of an identity, with its copy in an index.
+const ID_BYTES: usize = 320;
 
 /// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,12 +105,22 @@ pub(crate) struct Connection {
     pub hung_up: bool,
     /// Since when the request throttle has been holding back the first packet in `input`.
     pub throttled_since: Option<Time>,
-    /// Since when `input` has been waiting for a renewal of the server's lease.
+    /// Since when `input` has been waiting for a renewal of the server's lease, or for the end of a
+    /// partly applied transaction.
     pub awaiting_lease_since: Option<Time>,
     /// When its next request is served, if a tenant's limit slows it down.
     pub delayed_until: Option<Time>,
     /// The delayed request will be rejected, because it exceeds a tenant's rate limit by too much.
     pub is_over_limit: bool,
+    /// The place in the queue of the large write at the front of `input`.
+    pub write_ticket: Option<Ticket>,
+    /// The memory for the large packet at the front of `input`, and until when to wait for it.
+    pub input_ticket: Option<(Ticket, Time)>,
+    pub awaits_input_memory: bool,
+    /// `input` waits for the end of a partly applied transaction. Pings are still read and answered.
+    pub awaits_transaction: bool,
+    /// Whether the handshake has resumed an existing session.
+    pub is_resumed: bool,
     /// The cached tenants of this connection; `None` until a limit is first checked.
     pub membership: Option<Box<Membership>>,
     /// `globalOutstandingLimit` is holding back some of `input`.
@@ -158,6 +172,11 @@ impl Connection {
             awaiting_lease_since: None,
             delayed_until: None,
             is_over_limit: false,
+            write_ticket: None,
+            input_ticket: None,
+            awaits_input_memory: false,
+            awaits_transaction: false,
+            is_resumed: false,
             membership: None,
             is_held_by_global_limit: false,
             is_in_wait_queue: false,
@@ -202,6 +221,21 @@ impl Connection {
             + self.budget.bytes_in_flight
             + listing_bytes
             + set_watches_bytes
+            + self.ids.len() * ID_BYTES
+    }
+
+    /// Forgets why the input has waited, before another attempt to serve it.
+    pub(crate) const fn resume(&mut self) {
+        (
+            self.paused,
+            self.awaits_input_memory,
+            self.awaits_transaction,
+        ) = (false, false, false);
+    }
+
+    /// Whether the connection takes no more input or output.
+    pub(crate) const fn is_closing(&self) -> bool {
+        matches!(self.phase, Phase::Dead | Phase::Flushing)
     }
 
     /// Number of bytes that wait to be sent.
@@ -236,7 +270,8 @@ impl Connection {
     #[must_use]
     pub(crate) fn wants_read(&self) -> bool {
         let takes_more = !self.paused
-            || (self.read_index.is_waiting() && self.input.len() < limits::READ_STEP_BYTES);
+            || ((self.read_index.is_waiting() || self.awaits_transaction)
+                && self.input.len() < limits::READ_STEP_BYTES);
         self.readable && takes_more && self.phase != Phase::Dead
     }
 
@@ -361,6 +396,15 @@ impl Connection {
         &mut self.output
     }
 
+    /// Appends to the output, and returns the memory that the thread must add to its total. That can't wait
+    /// for the connection's turn, which may be far off.
+    #[inline]
+    pub(crate) fn append(&mut self, bytes: &[u8], spare: &mut BufferPool) -> usize {
+        self.output(spare).extend_from_slice(bytes);
+        self.budget.accounted_bytes += bytes.len();
+        bytes.len()
+    }
+
     /// The client, as the audit log names it.
     #[must_use]
     pub(crate) fn client(&self) -> Client<'_> {
@@ -397,6 +441,7 @@ impl Connection {
             self.phase = Phase::Flushing;
         }
         self.input = Vec::new();
+        (self.write_ticket, self.input_ticket) = (None, None);
         self.readable = false;
         self.stats.reading.store(false, Ordering::Relaxed);
     }

@@ -24,6 +24,7 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Registry, Token};
+use parking_lot::MutexGuard;
 use roo_base::buffer_pool::{BufferPool, ShrinkTimer};
 use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
@@ -51,10 +52,11 @@ use crate::client::listener::Listeners;
 use crate::client::reply_cache::ReplyCache;
 use crate::client::scheduler::Scheduler;
 use crate::client::serving::RoundTally;
+use crate::client::shared_output::SharedBody;
 use crate::client::transport::Transport;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
-use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, OutboxItem};
+use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, Outbox, OutboxItem};
 use crate::shared::recent_disconnects::DisconnectedClient;
 use crate::shared::tenants::Tenants;
 
@@ -355,13 +357,14 @@ impl Sockets {
         let mut replies = ReplyCounter::new(shared, (now, self.began_us), slow_ms);
         let mut event_sizes = Tally::default();
         let mut outbox = std::mem::take(&mut io_shared.outbox);
-        let mut offset = 0;
-        let mut receivers = Receivers::default();
+        let (mut offset, mut receivers, mut shared_events) = (0, Receivers::default(), None);
         for (slot, generation, item) in outbox.items.drain(..) {
-            let len = item.size();
+            let (len, key) = (item.size(), slot as usize);
             let bytes = outbox.bytes.get(offset..offset + len).unwrap_or_default();
             offset += len;
-            let key = slot as usize;
+            if len > 0 && matches!(item, OutboxItem::SharedEvents { .. }) {
+                shared_events = Some(self.cache.share(bytes.to_vec()));
+            }
             let conn = self.connections.get_mut(key);
             let Some(conn) = conn.filter(|conn| conn.generation == generation) else {
                 if matches!(item, OutboxItem::Reply { .. }) {
@@ -370,15 +373,18 @@ impl Sockets {
                 }
                 continue;
             };
-            if let OutboxItem::SlowCommit { commit_ms, .. } = item {
-                replies.add_slow_details(bytes, commit_ms);
-                continue;
-            }
-            if conn.phase != Phase::Dead && conn.phase != Phase::Flushing {
-                conn.output(&mut self.buffer_pool).extend_from_slice(bytes);
+            if item.is_copied() && !conn.is_closing() {
+                self.buffer_bytes += conn.append(bytes, &mut self.buffer_pool);
             }
             match item {
-                OutboxItem::SlowCommit { .. } => {}
+                OutboxItem::SlowCommit { commit_ms, .. } => {
+                    replies.add_slow_details(bytes, commit_ms)
+                }
+                OutboxItem::SharedEvents { count, .. } => {
+                    send_shared_events(shared, conn, shared_events.as_ref(), count);
+                    self.scheduler.defer(key);
+                    continue;
+                }
                 OutboxItem::FourLetterWord { .. } => {
                     conn.stats.sent.fetch_add(1, Ordering::Relaxed);
                     Counters::inc(&self.shared.stats.counters.packets_sent);
@@ -415,9 +421,30 @@ impl Sockets {
             let bytes = &shared.stats.counters.watch_bytes;
             count_sent(&shared.stats, event_sizes.count, &event_sizes, bytes);
         }
+        self.reuse_outbox(outbox, io_shared, now);
+    }
+
+    fn reuse_outbox(&mut self, mut outbox: Outbox, io_shared: &mut IoShared, now: Time) {
         outbox.bytes.clear();
         if outbox.bytes.capacity() <= limits::READ_ROUND_BYTES && !self.outbox_timer.is_due(now) {
             io_shared.outbox = outbox;
+        }
+    }
+
+    /// Drops a dead connection, unless its watches take more than this round to remove.
+    fn drop_in_steps(&mut self, slot: usize) {
+        const WATCHES_PER_STEP: usize = 10_000;
+        let mut io_shared = self.io_handle().shared.lock();
+        let has_more = io_shared
+            .watches
+            .remove_some(WatcherId(slot_of(slot)), WATCHES_PER_STEP);
+        let watch_bytes = io_shared.watches.bytes();
+        MutexGuard::unlock_fair(io_shared);
+        self.watch_bytes = watch_bytes;
+        if has_more {
+            self.enqueue(slot);
+        } else {
+            self.drop_connection(slot);
         }
     }
 
@@ -464,7 +491,7 @@ impl Sockets {
             ids: Arc::clone(&conn.ids),
         });
         {
-            let state = shared.state.read();
+            let state = shared.state.read_any_time();
             let mut io_shared = shared.clients.io[self.index].shared.lock();
             io_shared.watches.remove_watcher(WatcherId(slot_of(slot)));
             self.tenants
@@ -474,7 +501,7 @@ impl Sockets {
                 last_activity = Some((client.session, client.last_active));
                 client.generation = 0;
                 client.session = NO_SESSION;
-                client.ids = Arc::from([]);
+                client.set_ids(Arc::from([]));
             }
             io_shared
                 .touched_disconnected
@@ -507,6 +534,31 @@ impl<'a> Receivers<'a> {
         self.count += 1;
         self.count
     }
+}
+
+/// Adds `count` events to a connection's output, if possible without a copy.
+fn send_shared_events(
+    shared: &Shared,
+    conn: &mut Connection,
+    events: Option<&Arc<SharedBody>>,
+    count: usize,
+) {
+    let Some(events) = events.filter(|_| !conn.is_closing()) else {
+        return;
+    };
+    if conn.dialect.is_none() {
+        conn.shared_output
+            .push(conn.output.len(), Arc::clone(events));
+    } else {
+        conn.output.extend_from_slice(events.bytes());
+    }
+    conn.stats.sent.fetch_add(count as u64, Ordering::Relaxed);
+    let counters = &shared.stats.counters;
+    Counters::add(&counters.packets_sent, count);
+    Counters::add(
+        &counters.watch_bytes,
+        events.bytes().len() - count * frame::LENGTH_SIZE,
+    );
 }
 
 /// Records in the log and the audit log that the replica is closing a connection.

@@ -18,14 +18,14 @@ fn warn(warning: &LogLimiter, conn: &Connection, now: Time, text: &str) {
     }
 }
 
-/// Reports a read that has failed, if that was because of its size.
+/// Reports a read that has failed, if that was because of its size. Returns whether it was.
 pub(super) fn report_read(
     shared: &Shared,
     conn: &Connection,
     request: &Request<'_>,
     code: ErrorCode,
     now: Time,
-) {
+) -> bool {
     let text = match (request, code) {
         (Request::MultiRead(_), ErrorCode::BAD_ARGUMENTS) => {
             "refused a multiRead: it exceeds multiRead.maxOps or multiRead.maxResponseBytes"
@@ -36,15 +36,29 @@ pub(super) fn report_read(
         ) => {
             "refused a read: it exceeds multiRead.maxResponseBytes or keeperExtensions.maxExaminedNodes"
         }
-        _ => return,
+        (Request::GetEphemerals { .. }, ErrorCode::MARSHALLING_ERROR) => {
+            "refused a getEphemerals: it exceeds multiRead.maxResponseBytes"
+        }
+        _ => return false,
     };
     Counters::inc(&shared.stats.counters.large_reads);
-    warn(&shared.clients.warnings.reads, conn, now, text);
+    let text = format!("{text}, or its share of memoryLimitBytes");
+    warn(&shared.clients.warnings.reads, conn, now, &text);
+    true
+}
+
+/// Reports a list of children that is too long for one reply.
+pub(super) fn report_list(shared: &Shared, conn: &Connection, path: &str, now: Time) {
+    Counters::inc(&shared.stats.counters.large_reads);
+    let text = format!(
+        "refused to list the children of {path:.200}: the list is too long for memoryLimitBytes; `roo ls` and `roo deleteall` read it in pages"
+    );
+    warn(&shared.clients.warnings.reads, conn, now, &text);
 }
 
 /// Reports a connection that has too many watches.
 pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
-    let text = "refused a watch: the client's watches exceed a fifth of memoryLimitBytes";
+    let text = "refused a watch: the client's watches exceed their share of memoryLimitBytes, or a recursive one is over 100 levels deep";
     warn(&shared.clients.warnings.watches, conn, now, text);
 }
 
@@ -68,7 +82,8 @@ pub(super) fn report_close(shared: &Shared, conn: &Connection, why: CloseReason,
     if why == CloseReason::LeaseLapsed {
         report_lapsed_lease(shared, now);
     } else if why == CloseReason::TooMuchToSend {
-        let text = "closed a client: the events and replies that wait for its thread exceed ioThreadQueueMaxBytes";
+        Counters::inc(&shared.stats.counters.mailbox);
+        let text = "closed a client: the events and replies that wait for its thread exceed their share of memoryLimitBytes, or checking their ACLs takes too long";
         warn(&shared.clients.warnings.outbox, conn, now, text);
     }
 }

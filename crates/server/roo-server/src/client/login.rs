@@ -26,7 +26,7 @@ use crate::security::auth::{self, EnsembleCheck};
 
 /// A factor for the scheduling cost of adding an identity, which copies and sorts all identities of
 /// the connection.
-const AUTH_WORK: usize = 4;
+const AUTH_WORK: usize = 16;
 /// The scheduling cost of checking a password, in work units of about 10 ns.
 const PASSWORD_WORK: usize = 500;
 
@@ -129,7 +129,7 @@ impl Round<'_> {
         }
         conn.ids = all.into();
         if let Some(peer) = self.io.clients.get_mut(slot as usize) {
-            peer.ids = Arc::clone(&conn.ids);
+            peer.set_ids(Arc::clone(&conn.ids));
         }
         ErrorCode::OK
     }

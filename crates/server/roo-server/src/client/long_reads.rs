@@ -18,7 +18,7 @@ use roo_state::watch::{Modes, WatcherId};
 
 use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
-use crate::client::limit_warnings::report_gap;
+use crate::client::limit_warnings::{report_gap, report_list};
 use crate::client::reply_cache::{CacheKey, Lookup};
 use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
@@ -132,7 +132,10 @@ impl Round<'_> {
         };
         let out = conn.output(self.buffer_pool);
         let watches = &mut self.io.watches;
-        let more = registration.advance(self.state, watches, reader, request, out);
+        let mut more = registration.advance(self.state, watches, reader, request, out);
+        if self.has_restored_too_many(slot, conn) {
+            more = Err(ErrorCode::THROTTLED_OP);
+        }
         self.work += registration.work;
         let paths = request.paths().take(SET_WATCHES_STEP).count();
         self.work += paths.max(1) * work_budget::work_of(0, 0, ids.len());
@@ -150,6 +153,7 @@ impl Round<'_> {
         if code == ErrorCode::THROTTLED_OP {
             // The client assumes that its watches are registered. Disconnect it, so that it
             // reconnects and sends them again.
+            self.io.watches.remove_watcher(WatcherId(slot));
             conn.end();
         }
         ReadProgress::Done
@@ -214,6 +218,13 @@ impl Round<'_> {
         let lookup = self.cache.look_up(content);
         if !matches!(lookup, Lookup::Found(_)) {
             self.work += count.min(limits::LISTING_STEP) * WORK_PER_CHILD;
+            // Compat: C-352 Apache ZooKeeper builds a list of any length.
+            if unfinished.is_none()
+                && work_budget::has_longer_list(state, node, self.config.memory.reply)
+            {
+                report_list(self.shared, conn, request.path, self.now);
+                return self.refuse_list(conn, header);
+            }
         }
         let names = match lookup {
             Lookup::Found(names) => Some(names),
@@ -253,6 +264,14 @@ impl Round<'_> {
         let code = read::serve_children(state, watches, reader, header.xid, request, children, out);
         let shared = shared.filter(|_| code == ErrorCode::OK);
         self.finish_reply(conn, header, request.path, at, shared);
+        ReadProgress::Done
+    }
+
+    fn refuse_list(&mut self, conn: &mut Connection, header: RequestHeader) -> ReadProgress {
+        let (zxid, code) = (self.state.last_zxid(), ErrorCode::MARSHALLING_ERROR);
+        reply::header_only(conn.output(self.buffer_pool), header.xid, zxid, code);
+        self.record_reply(conn, header.op, header.xid, zxid, reply::HEADER_SIZE);
+        self.work += self.config.memory.reply / work_budget::SENT_BYTES_PER_UNIT;
         ReadProgress::Done
     }
 

@@ -79,6 +79,11 @@ pub(crate) enum Lookup {
 }
 
 impl ReplyCache {
+    /// Makes bytes available to several connections, without caching them.
+    pub(crate) fn share(&self, bytes: Vec<u8>) -> Arc<SharedBody> {
+        SharedBody::new(bytes, &self.total)
+    }
+
     const SLOTS: u8 = 64;
 
     fn slot(&mut self, key: CacheKey) -> &mut Slot {
@@ -102,7 +107,7 @@ impl ReplyCache {
     /// evicts all other bodies.
     pub(crate) fn insert(&mut self, key: CacheKey, bytes: Vec<u8>) -> Arc<SharedBody> {
         let length = bytes.len();
-        let body = SharedBody::new(bytes, &self.total);
+        let body = self.share(bytes);
         if length <= REPLY_CACHE_BYTES {
             let cached = self.slots.iter().flat_map(|slot| &slot.body);
             let cached: usize = cached.map(|body| body.bytes().len()).sum();

@@ -23,7 +23,6 @@ use roo_proto::op_code;
 use roo_proto::reply;
 use roo_proto::request::{self, BadRequest, Request, RequestHeader};
 use roo_replica::event::{Connect, Event, OrderedRequest};
-use roo_replica::lease::Lease;
 use roo_replica::read_index::{ReadIndexRequests, ReadIndexState};
 use roo_replica::replica::read_path::put_bad_request;
 use roo_replica::routing::{Route, Router};
@@ -45,10 +44,11 @@ use crate::client::limit_warnings::{report_read, report_word};
 use crate::client::long_reads::ReadProgress;
 use crate::client::reply_cache::ReplyCache;
 use crate::client::transport::{self, Transport};
-use crate::client::{fair_share, work_budget};
+use crate::client::work_budget;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoShared, NO_SESSION};
+use crate::shared::large_writes::Ticket;
 use crate::shared::tenants::Tenants;
 
 /// Work of a light turn, in units of about 10 ns: a few dozen small requests.
@@ -132,11 +132,11 @@ impl Round<'_> {
 
     /// Serves as many complete packets as possible now, and returns their length in bytes.
     pub(crate) fn serve(&mut self, slot: u32, conn: &mut Connection, bytes: &[u8]) -> usize {
-        let mut at = 0;
-        conn.paused = false;
+        conn.resume();
         let was_held = std::mem::take(&mut conn.is_held_by_global_limit);
         let (waited_ms, replies) = (conn.waited_ms(self.now), self.tally.replies.count);
-        let mut old_lease = None;
+        let (mut at, mut old_lease) = (0, None);
+        let was_admitted = conn.write_ticket.as_ref().is_some_and(Ticket::is_admitted);
         if conn.phase == Phase::Serving && !bytes.is_empty() {
             old_lease = self.check_lease(conn);
             self.io.touch(slot, self.now);
@@ -165,11 +165,12 @@ impl Round<'_> {
             }
             let packet = match frame::front(rest, self.max_packet_bytes(conn)) {
                 FrameStatus::Packet(packet) => packet,
-                FrameStatus::Incomplete { .. } => break,
+                FrameStatus::Incomplete { needed } => {
+                    self.await_input_memory(slot, conn, needed);
+                    break;
+                }
                 FrameStatus::BadLength(length) => {
                     self.refuse_length(conn, length, rest);
-                    Counters::inc(&self.shared.stats.counters.jute_max_buffer);
-                    conn.end();
                     break;
                 }
             };
@@ -190,13 +191,13 @@ impl Round<'_> {
                 break;
             }
             at = end;
+            (conn.write_ticket, conn.input_ticket) = (None, None);
         }
-        let held = &self.shared.clients.held_connections;
-        match (was_held, conn.is_held_by_global_limit) {
-            (false, true) => held.fetch_add(1, Ordering::Relaxed),
-            (true, false) => held.fetch_sub(1, Ordering::Relaxed),
-            (false, false) | (true, true) => 0,
-        };
+        if was_admitted && at == 0 {
+            // Something else holds the write back, so it must not keep others waiting.
+            conn.write_ticket = None;
+        }
+        self.count_held(was_held, conn.is_held_by_global_limit);
         conn.read_index.consume(at);
         self.record_wait_latency(waited_ms, replies);
         at
@@ -214,28 +215,8 @@ impl Round<'_> {
         }
     }
 
-    /// Checks that the server's lease from the leader allows serving the connection's input.
-    /// Returns the lease if it's too old.
-    fn check_lease(&self, conn: &mut Connection) -> Option<Lease> {
-        let lease = self.shared.state.lease();
-        let arrived = conn.awaiting_lease_since.unwrap_or(self.now);
-        let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
-        if lease.since >= self.now || lease.covers(timeout_ms, arrived, self.now) {
-            conn.awaiting_lease_since = None;
-            return None;
-        }
-        Some(lease)
-    }
-
-    /// Holds the connection's input until the lease is renewed, or the replica closes the connection.
-    fn await_lease(&mut self, slot: u32, conn: &mut Connection, lease: Lease) {
-        conn.paused = true;
-        conn.awaiting_lease_since.get_or_insert(self.now);
-        self.delays.old_lease.get_or_insert(lease);
-        self.delays.awaiting_lease.insert(slot as usize);
-    }
-
-    fn refuse_length(&self, conn: &Connection, length: i32, bytes: &[u8]) {
+    fn refuse_length(&self, conn: &mut Connection, length: i32, bytes: &[u8]) {
+        Counters::inc(&self.shared.stats.counters.jute_max_buffer);
         if conn.phase == Phase::Serving {
             // Warn the operator: the client only sees a lost connection, and will probably retry.
             let limit = self.config.jute_max_buffer;
@@ -254,6 +235,7 @@ impl Round<'_> {
         } else {
             tracing::debug!(peer = %conn.peer, length, "packet length out of range");
         }
+        conn.end();
     }
 
     /// Records `waited_ms` as the latency of the replies made since the round's reply count was
@@ -348,11 +330,12 @@ impl Round<'_> {
         }
         conn.phase = Phase::AwaitAnswer;
         conn.last_zxid = connect.last_zxid_seen;
+        conn.is_resumed = is_reconnect;
         // With TLS, the client's certificate has proved who it is.
         if !matches!(conn.transport, Transport::Plain)
             && let Some(client) = self.io.clients.get_mut(slot as usize)
         {
-            client.ids = Arc::clone(&conn.ids);
+            client.set_ids(Arc::clone(&conn.ids));
         }
         self.record_in_flight(conn, op_code::CREATE_SESSION, 0, 0, 0);
         // A copy of a running member never gets newer data, so it doesn't offer read-only mode.
@@ -426,12 +409,12 @@ impl Round<'_> {
             self.reject_unauthenticated(conn, header);
             return Progress::Done;
         }
-        if conn.awaits_administration() {
+        if conn.awaits_administration() || self.state.is_mid_transaction() {
             if header.op != op_code::PING {
+                self.await_transaction(slot, conn);
                 return Progress::Pending;
             }
-            // Answer pings at once: the admin command may take longer than the client's read
-            // timeout.
+            // Answer pings at once: the wait may be longer than the client's read timeout.
             self.count_received(conn);
             return self.read(slot, conn, header, body);
         }
@@ -445,31 +428,19 @@ impl Round<'_> {
                 Translation::Later => return Progress::Pending,
             }
         }
-        let in_flight = conn.in_flight.len();
         let route = self
             .router
-            .route(header.op, in_flight, conn.read_index, end);
-        let is_heavy = || work_budget::is_heavy(self.state, header.op, body);
-        match route {
-            Route::Serve if self.full_turn.is_none() && is_heavy() => {
-                conn.budget.is_exhausted = true;
-                return Progress::Pending;
-            }
-            Route::AwaitReadIndex => {
-                self.await_read_index(slot, conn);
-                return Progress::Pending;
-            }
-            // A heavy read would delay the replica thread, so it waits until it can be served here.
-            Route::Replica if in_flight > 0 && is_heavy() => return Progress::Pending,
-            // The throttle only holds back writes, and requests that follow others.
-            Route::Replica if in_flight == 0 && header.op == op_code::SYNC => {}
-            Route::Replica if self.is_held_by_throttle(slot, conn) => return Progress::Pending,
-            Route::Serve | Route::Replica => {}
+            .route(header.op, conn.in_flight.len(), conn.read_index, end);
+        if self.awaits_route(route, slot, conn, header.op, body) {
+            return Progress::Pending;
         }
         if let Some(tenants) = self.tenants {
             match self.apply_tenant_limits(tenants, slot, conn, header, body) {
                 Admission::Admitted => {}
-                Admission::Delayed => return Progress::Pending,
+                Admission::Delayed => {
+                    conn.write_ticket = None;
+                    return Progress::Pending;
+                }
                 Admission::Rejected => return Progress::Done,
             }
         }
@@ -486,6 +457,39 @@ impl Round<'_> {
             _ => self.submit_to_replica(slot, conn, header, body),
         }
         Progress::Done
+    }
+
+    /// Whether a request must wait before it can take its route.
+    #[inline]
+    fn awaits_route(
+        &mut self,
+        route: Route,
+        slot: u32,
+        conn: &mut Connection,
+        op: i32,
+        body: &[u8],
+    ) -> bool {
+        let is_heavy = || work_budget::is_heavy(self.state, op, body);
+        let is_first = conn.in_flight.is_empty();
+        match route {
+            Route::Serve if self.full_turn.is_none() && is_heavy() => {
+                conn.budget.is_exhausted = true;
+                true
+            }
+            Route::Serve => false,
+            Route::AwaitReadIndex => {
+                self.await_read_index(slot, conn);
+                true
+            }
+            // A heavy read would delay the replica thread, so it waits until it can be served here.
+            Route::Replica if !is_first && is_heavy() => true,
+            Route::Replica => {
+                // The throttle only holds back writes, and requests that follow others.
+                let is_exempt = is_first && op == op_code::SYNC;
+                (!is_exempt && self.is_held_by_throttle(slot, conn))
+                    || self.awaits_large_writes(slot, conn, op, body)
+            }
+        }
     }
 
     /// Serves an `auth` or SASL packet, which never waits for earlier requests.
@@ -532,80 +536,6 @@ impl Round<'_> {
         self.tally.received += 1;
     }
 
-    fn has_slow_reader(&self, conn: &Connection) -> bool {
-        let is_slow = conn.unsent() > self.config.connection_write_queue_bytes;
-        if is_slow {
-            Counters::inc(&self.shared.stats.counters.connection_write_queue);
-        }
-        is_slow
-    }
-
-    /// Whether the connection must wait, because it has too many requests in flight or too many
-    /// unread replies.
-    fn must_wait(&self, conn: &mut Connection) -> bool {
-        let counters = &self.shared.stats.counters;
-        if self.has_slow_reader(conn) {
-            return true;
-        }
-        let in_flight = conn.in_flight.len();
-        if in_flight == 0 {
-            return false;
-        }
-        let outstanding = self.shared.clients.outstanding.load(Ordering::Relaxed);
-        let held = self.shared.clients.held_connections.load(Ordering::Relaxed);
-        let limit = self.config.max_in_flight_per_connection;
-        let limit = if (limit > 0 && in_flight >= limit) || self.is_memory_low {
-            &counters.max_in_flight_per_connection
-        } else if fair_share::must_wait(
-            self.config.global_outstanding_limit,
-            outstanding,
-            in_flight,
-            held,
-        ) {
-            conn.is_held_by_global_limit = true;
-            &counters.global_outstanding_limit
-        } else {
-            return false;
-        };
-        Counters::inc(limit);
-        true
-    }
-
-    /// Whether the request throttle holds back a request. If the request became stale while it
-    /// waited, closes the connection, because later requests must not overtake it.
-    fn is_held_by_throttle(&mut self, slot: u32, conn: &mut Connection) -> bool {
-        let throttle = &self.config.request_throttle;
-        if throttle.max_requests == 0 {
-            return false;
-        }
-        let counters = &self.shared.stats.counters;
-        let waited_ms = conn
-            .throttled_since
-            .map_or(0, |since| self.now.millis_since(since));
-        let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
-        let stale = throttle.is_stale(conn.at_eof || conn.hung_up, waited_ms, timeout_ms);
-        if stale && throttle.drop_stale {
-            Counters::inc(&counters.stale_requests_dropped);
-            conn.throttled_since = None;
-            conn.phase = Phase::Dead;
-            return true;
-        }
-        let outstanding = self.shared.clients.outstanding.load(Ordering::Relaxed);
-        if !throttle.is_full(outstanding) {
-            if stale {
-                Counters::inc(&counters.stale_requests);
-            }
-            return false;
-        }
-        Counters::inc(&counters.request_throttle_wait_count);
-        conn.throttled_since.get_or_insert(self.now);
-        if !conn.is_in_wait_queue {
-            conn.is_in_wait_queue = true;
-            self.wait_queue.push_back((slot as usize, conn.generation));
-        }
-        true
-    }
-
     /// Serves a read on a connection without requests in flight.
     pub(super) fn read(
         &mut self,
@@ -650,7 +580,11 @@ impl Round<'_> {
                     (ErrorCode::NO_NODE, Request::GetData { path, .. }) => {
                         self.reply_with_virtual_node(conn, xid, path, before);
                     }
-                    _ => report_read(self.shared, conn, &request, code, self.now),
+                    // The reply has reached its limit before it was discarded.
+                    _ if report_read(self.shared, conn, &request, code, self.now) => {
+                        self.work += work_budget::REFUSED_READ_WORK
+                    }
+                    _ => {}
                 }
                 let has_results = matches!(op, op_code::MULTI_READ | op_code::KEEPER_MULTI_READ);
                 if code == ErrorCode::NO_AUTH || has_results {
@@ -754,7 +688,10 @@ impl Round<'_> {
         let stalled_ms = self.now.millis_since(arrived);
         self.stall_times.add(stalled_ms);
         self.tally.writes += u64::from(op_code::is_write(op));
-        let body = self.chunk_pool.copy(body);
+        let body = match conn.write_ticket.take() {
+            Some(ticket) => ticket.attach(body),
+            None => self.chunk_pool.copy(body),
+        };
         if audit.is_some_and(|audit| audit.is_audited(op)) {
             conn.audit(op, &body);
         }

@@ -11,6 +11,7 @@ use roo_proto::op_code;
 use roo_state::listing::{EphemeralSearch, Listing};
 use roo_state::read::{PendingWatches, Registration};
 use roo_state::state::State;
+use roo_state::tree::NodeId;
 
 use crate::client::keeper;
 
@@ -19,6 +20,9 @@ const LIGHT_ENTRIES: usize = 512;
 
 /// Work of receiving a request and finding a node.
 const REQUEST_WORK: usize = 32;
+
+/// Work of a read that is refused when its reply has grown too large: more than any turn has.
+pub(crate) const REFUSED_READ_WORK: usize = 1_000_000;
 
 /// Bytes copied per unit of work.
 const COPIED_BYTES_PER_UNIT: usize = 64;
@@ -91,6 +95,16 @@ pub(crate) fn work_of_write(unsent: usize) -> usize {
     SOCKET_WRITE_WORK + unsent.min(limits::WRITE_STEP_BYTES) / SENT_BYTES_PER_UNIT
 }
 
+/// Whether the names of a node's children take more than `max_bytes`.
+pub(crate) fn has_longer_list(state: &State, node: NodeId, max_bytes: usize) -> bool {
+    let (tree, mut bytes) = (&state.tree, 0);
+    tree.cost_below(node) > max_bytes as u64
+        && tree.children(node).any(|name| {
+            bytes += 4 + name.len();
+            bytes > max_bytes
+        })
+}
+
 /// Whether a read is expensive enough to need a full turn. An expensive read that follows a write
 /// also waits for the write's reply. Otherwise, the replica thread would serve it while holding the
 /// state's write lock.
@@ -127,6 +141,7 @@ pub(crate) fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
                     }
                     op_code::GET_CHILDREN | op_code::GET_CHILDREN2 => {
                         tree.num_children(node) as usize > LIGHT_ENTRIES
+                            || has_longer_list(state, node, limits::LIGHT_OUTPUT_BYTES)
                     }
                     _ => false,
                 }

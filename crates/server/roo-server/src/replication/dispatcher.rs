@@ -6,28 +6,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::MutexGuard;
 use roo_base::fatal::fatal;
-use roo_proto::acl::PERM_READ;
+use roo_base::limits;
 use roo_proto::connect::ConnectResponse;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, WallTime, Zxid};
 use roo_proto::op_code;
-use roo_proto::reply::{self, EventType};
+use roo_proto::reply;
 use roo_proto::txn::TxnHeader;
 use roo_replica::Role;
 use roo_replica::effect::{CloseReason, Deliveries, OrderedRead};
 use roo_replica::event::ConnId;
-use roo_state::acl_table::AclId;
 use roo_state::read::{self, Reader};
 use roo_state::state::{Change, State};
 use roo_state::watch::WatcherId;
+use roo_telemetry::audit::line::truncate;
 use roo_telemetry::counters::{Counters, ServerStats};
 use roo_telemetry::stats::Tally;
 use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::traces::Step;
 
+use super::event_batch::EventBatch;
 use crate::client::{admission, work_budget};
 use crate::shared::Shared;
-use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
+use crate::shared::event_filter::EventFilter;
+use crate::shared::io_handle::{ClientInfo, ConnectionKey, IoHandle, IoShared, Outbox, OutboxItem};
 use crate::shared::sampler::{Load, source};
 
 /// Work after which the replica thread releases the state's lock even if more transactions are
@@ -41,19 +43,29 @@ const SLOW_COMMIT_MS: u64 = 100;
 /// The work of applying one change to the tree, in units of about 10 ns.
 const APPLIED_WORK: usize = 200;
 
-/// Watch events longer than this are only queued while the outbox is within its share of an eighth
-/// of `memoryLimitBytes`.
-const LONG_EVENT_BYTES: usize = 4096;
+/// The work of checking one watcher's permission and addressing an item to it.
+const RECEIVER_WORK: usize = 16;
+
+/// So many bytes for an outbox count as a unit of work, which keeps a batch of commits from filling it.
+const OUTPUT_BYTES_PER_UNIT: usize = 8;
+
+/// After this many bytes of watch events, a transaction's further events go through an [`EventBatch`].
+const MAX_UNSHARED_BYTES: usize = 4096;
 
 /// Holds the locks of all I/O threads' shared data while a batch is applied.
 pub(crate) struct Dispatcher<'a> {
     shared: &'a Shared,
     /// For each I/O thread: its handle, its locked data, and whether it has new output.
     threads: Vec<(&'a Arc<IoHandle>, MutexGuard<'a, IoShared>, bool)>,
-    /// The last encoded watch event, which is reused for further watchers.
+    /// A buffer for encoding watch events.
     frame: Vec<u8>,
-    /// The type and path of the event in `frame`.
-    frame_key: Option<(EventType, String)>,
+    /// The size of the current transaction's events so far, where copies count less than the original.
+    event_bytes: usize,
+    /// The events that wait for each I/O thread; empty unless the current transaction has many.
+    batches: Vec<EventBatch>,
+    filter: MutexGuard<'a, EventFilter>,
+    /// A buffer for the watchers that get an event.
+    receivers: Vec<WatcherId>,
     /// When the batch is applied.
     wall: WallTime,
     role: Role,
@@ -83,12 +95,17 @@ impl<'a> Dispatcher<'a> {
             .map(|io| (io, io.shared.lock(), false))
             .collect();
         let role = shared.ensemble.role.lock().0;
+        let (mut filter, wall) = (shared.clients.event_filter.lock(), shared.clock.wall());
+        filter.advance(wall);
         Self {
             shared,
             threads,
             frame: Vec::new(),
-            frame_key: None,
-            wall: shared.clock.wall(),
+            event_bytes: 0,
+            batches: Vec::new(),
+            filter,
+            receivers: Vec::new(),
+            wall,
             role,
             applied: 0,
             propagation: ValueBatcher::new(&shared.stats.propagation_latency),
@@ -101,6 +118,7 @@ impl<'a> Dispatcher<'a> {
 
     /// Unlocks the I/O threads and wakes those with output.
     pub(crate) fn finish(mut self) {
+        self.flush_events();
         self.count_applied();
         self.publish_write_sizes();
         for (io, guard, has_output) in self.threads {
@@ -120,6 +138,7 @@ impl<'a> Dispatcher<'a> {
         write: impl FnOnce(&mut Vec<u8>),
         item: impl FnOnce(usize) -> OutboxItem,
     ) {
+        self.flush_events();
         let key = ConnectionKey::of(conn);
         let Some((_, io, has_output)) = self.threads.get_mut(key.io) else {
             return;
@@ -131,6 +150,88 @@ impl<'a> Dispatcher<'a> {
         let len = outbox.bytes.len() - before;
         outbox.items.push((key.slot, key.generation, item(len)));
         self.work += work_budget::work_of(0, len, 0);
+    }
+
+    /// Moves the batched events to the outboxes. They must precede whatever is posted next.
+    #[inline]
+    fn flush_events(&mut self) {
+        if std::mem::take(&mut self.event_bytes) > MAX_UNSHARED_BYTES {
+            for (mut batch, (handle, io, _)) in self.batches.drain(..).zip(&mut self.threads) {
+                self.work += post_batch(&mut batch, handle, io);
+            }
+        }
+    }
+
+    /// Fires the watches of the I/O thread `index`, and adds the number of events of each type to `fired`.
+    fn fire(
+        &mut self,
+        index: usize,
+        state: &State,
+        zxid: Zxid,
+        change: &Change,
+        fired: &mut [u64; 4],
+    ) {
+        let thread_count = self.threads.len();
+        let Some((handle, io, has_output)) = self.threads.get_mut(index) else {
+            return;
+        };
+        let io = &mut **io;
+        io.watches.fire(change, &mut |watchers, event, path, acl| {
+            self.frame.clear();
+            reply::watch_event(&mut self.frame, zxid, event, path);
+            let (len, acl) = (self.frame.len(), state.acl_for_reading(acl));
+            self.event_bytes += len;
+            self.work += work_budget::work_of(0, len, 0) + watchers.len() / 2;
+            *has_output = true;
+            let may_read = |watcher: &WatcherId| {
+                self.work += RECEIVER_WORK;
+                let client = io.clients.get_mut(watcher.0 as usize);
+                client
+                    .filter(|it| !it.has_overflowed)
+                    .is_some_and(|client| {
+                        let permits = self.filter.permits(state, acl, client, &mut self.work);
+                        if permits.is_none() {
+                            io.outbox.overflow(*watcher, client);
+                        }
+                        permits == Some(true)
+                    })
+            };
+            let receivers = if self.event_bytes > MAX_UNSHARED_BYTES {
+                self.batches.resize_with(thread_count, EventBatch::default);
+                let batch = self.batches.get_mut(index);
+                batch
+                    .and_then(|it| it.add(&self.frame, watchers, acl, may_read))
+                    .unwrap_or_default()
+            } else {
+                self.receivers.clear();
+                self.receivers
+                    .extend(watchers.iter().copied().filter(may_read));
+                let copied = self.receivers.len() * len / OUTPUT_BYTES_PER_UNIT;
+                (self.work, self.event_bytes) = (self.work + copied, self.event_bytes + copied);
+                post_event(
+                    &self.frame,
+                    &self.receivers,
+                    handle,
+                    &mut io.outbox,
+                    &mut io.clients,
+                );
+                &self.receivers
+            };
+            if let Some(sampler) = &mut io.sampler {
+                for client in receivers
+                    .iter()
+                    .filter_map(|it| io.clients.get(it.0 as usize))
+                {
+                    sampler.offer(Load::event(len), |_| source(client.session, path));
+                }
+            }
+            if let Some(fired) = fired.get_mut(event as usize - 1) {
+                *fired += receivers.len() as u64;
+            }
+        });
+        if let Some(batch) = self.batches.get_mut(index).filter(|it| it.is_full()) {
+            self.work += post_batch(batch, handle, io);
+        }
     }
 
     /// Answers a handshake.
@@ -204,13 +305,14 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    fn warn_of_memory(&self) {
+    fn warn_of_memory(&self, header: &TxnHeader) {
         let shared = self.shared;
         Counters::inc(&shared.stats.counters.memory_writes_refused);
-        if shared.memory.warning.is_due(shared.clock.now()) {
+        if shared.memory.write_warning.is_due(shared.clock.now()) {
             tracing::warn!(
-                "znodes use too much memory: creates and larger data are refused until nodes are \
-                 deleted; raise memoryLimitBytes if the machine has more"
+                session = %SessionId(header.client_id),
+                "refused a write because znodes use too much memory: delete nodes, or raise \
+                 memoryLimitBytes if the machine has more"
             );
         }
     }
@@ -222,7 +324,8 @@ impl<'a> Dispatcher<'a> {
         if warning.is_due(shared.clock.now()) {
             tracing::warn!(
                 session = %SessionId(header.client_id),
-                "refused a write because of a quota; `roo quota` shows which ones are full"
+                "refused a write because of a quota; `roo quota` shows which ones are full. When \
+                 memory is short, names, ACLs and all data count too"
             );
         }
     }
@@ -257,66 +360,18 @@ impl<'a> Dispatcher<'a> {
 
 impl Deliveries for Dispatcher<'_> {
     fn changed(&mut self, state: &State, zxid: Zxid, change: &Change) {
-        self.frame_key = None;
         self.count_bytes(change);
         self.count_ttl(change);
         let mut fired = [0; 4];
-        let mut threads = std::mem::take(&mut self.threads);
-        for (handle, io, has_output) in &mut threads {
-            let IoShared {
-                watches,
-                outbox,
-                clients,
-                sampler,
-                ..
-            } = &mut **io;
-            watches.fire(
-                change,
-                &mut |WatcherId(slot), event: EventType, path: &str, acl: AclId| {
-                    let Some(client) = clients.get(slot as usize) else {
-                        return;
-                    };
-                    // Clients without read permission get no event.
-                    if !state.permits(acl, PERM_READ, &client.ids) {
-                        return;
-                    }
-                    let same = self
-                        .frame_key
-                        .as_ref()
-                        .is_some_and(|(e, p)| *e == event && p == path);
-                    if !same {
-                        self.frame.clear();
-                        reply::watch_event(&mut self.frame, zxid, event, path);
-                        self.frame_key = Some((event, path.to_owned()));
-                    }
-                    if let Some(count) = fired.get_mut(event as usize - 1) {
-                        *count += 1;
-                    }
-                    *has_output = true;
-                    self.work += work_budget::work_of(0, self.frame.len(), 0);
-                    if !has_room(self.shared, handle, outbox.bytes.len(), self.frame.len()) {
-                        // The client will learn of the change when it reconnects and registers its
-                        // watches again.
-                        Counters::inc(&self.shared.stats.counters.mailbox);
-                        let (why, flush) = (CloseReason::TooMuchToSend, false);
-                        let close = OutboxItem::Close { why, flush };
-                        outbox.items.push((slot, client.generation, close));
-                        return;
-                    }
-                    if let Some(sampler) = sampler {
-                        sampler.offer(Load::event(self.frame.len()), |_| {
-                            source(client.session, path)
-                        });
-                    }
-                    outbox.bytes.extend_from_slice(&self.frame);
-                    let item = OutboxItem::Events {
-                        len: self.frame.len(),
-                    };
-                    outbox.items.push((slot, client.generation, item));
-                },
-            );
+        for index in 0..self.threads.len() {
+            if self
+                .threads
+                .get(index)
+                .is_some_and(|(_, io, _)| !io.watches.is_empty())
+            {
+                self.fire(index, state, zxid, change, &mut fired);
+            }
         }
-        self.threads = threads;
         self.count_events(fired);
     }
 
@@ -334,6 +389,7 @@ impl Deliveries for Dispatcher<'_> {
     }
 
     fn read(&mut self, state: &State, ordered: &OrderedRead<'_>) {
+        self.flush_events();
         let key = ConnectionKey::of(ordered.conn);
         let Some((handle, io, has_output)) = self.threads.get_mut(key.io) else {
             return;
@@ -353,14 +409,6 @@ impl Deliveries for Dispatcher<'_> {
             ..
         } = &mut **io;
         let before = outbox.bytes.len();
-        if before > handle.max_outbox_bytes {
-            Counters::inc(&self.shared.stats.counters.mailbox);
-            let (why, flush) = (CloseReason::TooMuchToSend, false);
-            let close = OutboxItem::Close { why, flush };
-            let close = (key.slot, key.generation, close);
-            outbox.items.extend([without_reply, close]);
-            return;
-        }
         let watcher = WatcherId(key.slot);
         let reader = Reader {
             session: ordered.session,
@@ -376,9 +424,15 @@ impl Deliveries for Dispatcher<'_> {
             &mut outbox.bytes,
         );
         let len = outbox.bytes.len() - before;
-        outbox
-            .items
-            .push((key.slot, key.generation, OutboxItem::Reply { len }));
+        self.work += len / OUTPUT_BYTES_PER_UNIT;
+        if !handle.has_room(before, len) {
+            outbox.bytes.truncate(before);
+            return outbox.items.extend([
+                without_reply,
+                (key.slot, key.generation, OutboxItem::OVERFLOW),
+            ]);
+        }
+        outbox.push(key, OutboxItem::Reply { len });
         self.work += work_budget::work_of(0, len, ordered.ids.len());
         if let Some(sampler) = sampler {
             // Sample only the reply's bytes: the I/O thread has already counted the request.
@@ -416,11 +470,12 @@ impl Deliveries for Dispatcher<'_> {
         if let Some(traces) = &self.shared.traces {
             traces.end(Step::Commit, SessionId(header.client_id), header.cxid);
         }
+        self.flush_events();
         self.applied += 1;
         self.work += APPLIED_WORK * changes.len().max(1);
         // Only the memory limit refuses transactions with this code.
         if code == ErrorCode::THROTTLED_OP {
-            self.warn_of_memory();
+            self.warn_of_memory(header);
         }
         if code == ErrorCode::QUOTA_EXCEEDED && conn.is_some() {
             self.warn_of_quota(header);
@@ -435,7 +490,7 @@ impl Deliveries for Dispatcher<'_> {
                 && let Some(conn) = conn
             {
                 let path = changes.first().map_or("", Change::path);
-                let commit_ms = took;
+                let (path, commit_ms) = (truncate(path, limits::REASON_BYTES), took);
                 self.post(
                     conn,
                     |out| out.extend_from_slice(path.as_bytes()),
@@ -487,12 +542,56 @@ impl Deliveries for Dispatcher<'_> {
     }
 }
 
-/// Whether a watch event of `len` bytes fits into an outbox that holds `queued` bytes. Long events
-/// have a lower limit: one transaction on nodes with very long paths could otherwise fill all
-/// outboxes, and exhaust a small server's memory.
-fn has_room(shared: &Shared, handle: &IoHandle, queued: usize, len: usize) -> bool {
-    let share = || shared.memory.limit() / 8 / shared.clients.io.len() as u64;
-    queued + len <= handle.max_outbox_bytes && (len <= LONG_EVENT_BYTES || queued as u64 <= share())
+/// Puts a copy of an event into an outbox for each receiver.
+fn post_event(
+    frame: &[u8],
+    receivers: &[WatcherId],
+    handle: &IoHandle,
+    outbox: &mut Outbox,
+    clients: &mut [ClientInfo],
+) {
+    let len = frame.len();
+    for receiver in receivers {
+        match clients.get_mut(receiver.0 as usize) {
+            Some(client) if handle.has_room(outbox.bytes.len(), len) => {
+                outbox.bytes.extend_from_slice(frame);
+                outbox
+                    .items
+                    .push((receiver.0, client.generation, OutboxItem::Events { len }));
+            }
+            Some(client) => outbox.overflow(*receiver, client),
+            None => {}
+        }
+    }
+}
+
+/// Moves a batch of events to an outbox, and returns the work that this has taken.
+fn post_batch(batch: &mut EventBatch, handle: &IoHandle, io: &mut IoShared) -> usize {
+    let IoShared {
+        outbox, clients, ..
+    } = io;
+    let mut work = 0;
+    batch.drain(|watchers, events, count| {
+        work += watchers.len() * RECEIVER_WORK + events.len() / OUTPUT_BYTES_PER_UNIT;
+        let mut rest = handle
+            .has_room(outbox.bytes.len(), events.len())
+            .then_some(events);
+        for WatcherId(slot) in watchers {
+            let item = rest
+                .as_mut()
+                .map(std::mem::take)
+                .map_or(OutboxItem::OVERFLOW, |bytes| {
+                    outbox.bytes.extend_from_slice(bytes);
+                    OutboxItem::SharedEvents {
+                        len: bytes.len(),
+                        count,
+                    }
+                });
+            let generation = clients.get(*slot as usize).map_or(0, |it| it.generation);
+            outbox.items.push((*slot, generation, item));
+        }
+    });
+    work
 }
 
 fn commit_times(stats: &ServerStats, role: Role) -> Option<ValueBatcher<'_>> {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use roo_base::memory::Memory;
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership::with_configured_servers;
@@ -27,9 +26,6 @@ const FINALIZE_WAIT_MS: u64 = 50;
 
 /// The longest pause between two attempts to dial a member, plus time for the handshake, in ms.
 const SOLE_VOTER_WAIT_MS: u64 = roo_peer::BACK_OFF_MAX.as_secs() * 1000 + 250;
-
-/// Bytes of committed transactions kept in memory for learners that reconnect.
-const COMMIT_LOG_BYTES: usize = 64 * 1024 * 1024;
 
 /// Minimum time without a leader before a server serves reads, in ms.
 const READ_ONLY_AFTER_MS: u64 = 2000;
@@ -84,8 +80,8 @@ pub fn zab_config(config: &ServerConfig, member: &EnsembleConfig) -> ZabConfig {
         max_notification_ms: member.max_notification_interval_ms,
         connect_retry_ms: member.leader_connect_delay_during_retry_ms,
         commit_log_count: member.commit_log_count,
-        commit_log_bytes: COMMIT_LOG_BYTES,
-        max_unsynced_bytes: Memory::new(config.memory_limit_bytes).max_unsynced_bytes(),
+        commit_log_bytes: config.memory.commit_log,
+        max_unsynced_bytes: config.memory.unsynced,
         force_snapshot_sync: member.force_snapshot_sync,
         reconfig_enabled: config.reconfig_enabled,
         last_counter: u32::MAX - member.initial_counter,
@@ -213,6 +209,8 @@ fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
         .max(config.jute_max_buffer.saturating_mul(2));
     let timeout_ms = member.init_limit.saturating_mul(config.tick_time_ms);
     parameters.bulk_timeout = Duration::from_millis(timeout_ms);
+    parameters.send_queue_bytes = config.memory.send_queue;
+    parameters.receive_bytes = config.memory.receive_queue;
     parameters.allows_apache = member.apache;
     parameters.observer_master_port = member.observer_master_port;
     // A new server follows the leader before it becomes a member.

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Sender, SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLockWriteGuard;
 use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::limits;
 use roo_node::group_commit::Messages;
@@ -92,6 +93,10 @@ impl ReplicaLoop {
         let mut effects = Vec::new();
         let mut pending = PendingEffects::default();
         let mut shrink_timer = ShrinkTimer::default();
+        if let Some(peers) = &self.peers {
+            self.replica
+                .set_progress(super::keep_alive::on_progress(Arc::clone(&peers.links)));
+        }
         self.replica.start(self.shared.clock.now(), &mut effects);
         let mut progress = self.commit(&mut effects, &mut pending);
         let mut timeout = self.flush(&mut pending, true);
@@ -108,6 +113,10 @@ impl ReplicaLoop {
             // Flush last, because it may sync the log, and replies to committed writes shouldn't
             // wait for that.
             timeout = self.flush(&mut pending, true);
+        }
+        // Other threads may be waiting for the end of a transaction.
+        while self.shared.state.read_any_time().is_mid_transaction() {
+            self.commit(&mut effects, &mut pending);
         }
         self.storage.enqueue(&mut pending.outbox.jobs);
     }
@@ -137,7 +146,7 @@ impl ReplicaLoop {
         }
         let (inputs, began) = (batch.len(), Instant::now());
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
-        let state = shared.state.read();
+        let state = shared.state.read_any_time();
         let mut queue_times = ValueBatcher::new(&shared.stats.prep_queue_time);
         for input in batch.drain(..) {
             match input {
@@ -203,7 +212,7 @@ impl ReplicaLoop {
     /// Applies committed transactions under the state's write lock, and replies to them.
     fn apply(&mut self, effects: &mut Vec<Effect>, pending: &mut PendingEffects) -> CommitProgress {
         let shared = &*self.shared;
-        let mut state = shared.state.write();
+        let mut state = shared.state.write_any_time();
         let mut dispatcher = Dispatcher::new(shared);
         let (now, before) = (shared.clock.now(), self.replica.role());
         self.replica
@@ -219,7 +228,11 @@ impl ReplicaLoop {
             .outbox
             .on_commit(applied, max_delay, self.started.elapsed());
         dispatcher.finish();
-        drop(state);
+        match progress {
+            // This thread would otherwise take the lock again before any other wakes up.
+            CommitProgress::Yielded => RwLockWriteGuard::unlock_fair(state),
+            CommitProgress::Done => drop(state),
+        }
         self.metrics.measure_role(before, self.replica.role(), now);
         self.execute(effects, pending);
         progress
@@ -484,7 +497,7 @@ impl ReplicaLoop {
         }
         self.metrics
             .warn_of_lost_data(&self.replica, client_effects);
-        let state = self.shared.state.read();
+        let state = self.shared.state.read_any_time();
         let mut dispatcher = Dispatcher::new(&self.shared);
         for effect in client_effects.drain(..) {
             match effect {

@@ -34,7 +34,7 @@ pub fn add_id(ids: &mut Vec<Id>, id: Id) {
     while ids.len() >= buckets / 4 * 3 {
         buckets *= 2;
     }
-    ids.sort_by_key(|id| bucket_index(id, buckets));
+    ids.sort_by_cached_key(|id| bucket_index(id, buckets));
 }
 
 /// Bytes of all the identities of a connection.

@@ -1,6 +1,5 @@
 //! Creates the replica of a server from its configuration.
 
-use roo_base::memory::Memory;
 use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_config::auth::{SASL, X509};
@@ -55,8 +54,7 @@ fn replica_config(config: &ServerConfig, session_keys: SessionKeys) -> ReplicaCo
             close_session_lists_paths: config.close_session_txn_enabled,
             max_listed_bytes: config.jute_max_buffer / 2,
             max_txn_bytes: config.max_record_bytes(),
-            max_tree_bytes: Memory::new(config.memory_limit_bytes).max_tree_bytes()
-                - crate::storage::change_buffer_bytes(config) as u64,
+            max_tree_bytes: crate::storage::max_tree_bytes(config),
         },
         reaper: ReaperRules {
             check_interval_ms: config.container_check_interval_ms,

@@ -8,13 +8,27 @@
 //!   what is in its outbox, then serves reads. So a client always gets a watch event before a reply
 //!   that shows the change.
 
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use roo_proto::ids::Time;
 use roo_replica::lease::Lease;
 use roo_state::state::State;
+
+/// How often a thread checks whether a partly applied transaction is complete.
+const TRANSACTION_POLL: Duration = Duration::from_millis(2);
+
+/// Returns the guard, unless a transaction is partly applied. In that case, unlocks and pauses.
+fn if_complete<G: Deref<Target = State>>(state: G) -> Option<G> {
+    if !state.is_mid_transaction() {
+        return Some(state);
+    }
+    drop(state);
+    std::thread::park_timeout(TRANSACTION_POLL);
+    None
+}
 
 #[derive(Debug)]
 pub struct AppliedState {
@@ -56,16 +70,42 @@ impl AppliedState {
         }
     }
 
+    /// Locks the state for reading, between two transactions.
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read()
+        loop {
+            if let Some(state) = if_complete(self.state.read()) {
+                return state;
+            }
+        }
     }
 
     /// Like [`Self::read`], but gives up after `timeout`.
     pub fn read_within(&self, timeout: Duration) -> Option<RwLockReadGuard<'_, State>> {
-        self.state.try_read_for(timeout)
+        let deadline = Instant::now() + timeout;
+        loop {
+            let state = if_complete(self.state.try_read_until(deadline)?);
+            if state.is_some() || Instant::now() >= deadline {
+                return state;
+            }
+        }
     }
 
+    /// Locks the state for writing, between two transactions.
     pub fn write(&self) -> RwLockWriteGuard<'_, State> {
+        loop {
+            if let Some(state) = if_complete(self.state.write()) {
+                return state;
+            }
+        }
+    }
+
+    /// Like [`Self::read`], for callers that handle [`State::is_mid_transaction`] themselves.
+    pub(crate) fn read_any_time(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read()
+    }
+
+    /// Like [`Self::write`], for callers that handle [`State::is_mid_transaction`] themselves.
+    pub(crate) fn write_any_time(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write()
     }
 

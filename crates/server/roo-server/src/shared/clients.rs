@@ -16,7 +16,9 @@ use roo_telemetry::stats::ConnectionStats;
 
 use crate::security::acceptor::TlsAcceptor;
 use crate::security::login_throttle::LoginThrottle;
+use crate::shared::event_filter::EventFilter;
 use crate::shared::io_handle::{IoHandle, IoShared, OutboxItem};
+use crate::shared::large_writes::LargeWrites;
 use crate::shared::recent_disconnects::RecentDisconnects;
 use crate::shared::tenants::TenantRegistry;
 use crate::shared::throttle::Throttle;
@@ -46,6 +48,11 @@ pub struct Clients {
     pub(crate) large_bytes: AtomicUsize,
     /// Connections that wait because of the limit on outstanding requests.
     pub(crate) held_connections: AtomicUsize,
+    pub(crate) large_writes: Arc<LargeWrites>,
+    /// The large packets that are being received, or wait for their turn in `large_writes`.
+    pub(crate) large_packets: Arc<LargeWrites>,
+    /// Only the replica thread uses it.
+    pub(crate) event_filter: Mutex<EventFilter>,
     /// Limits for applications that share this server.
     pub(crate) tenants: TenantRegistry,
     /// `None` if no port for clients uses TLS.
@@ -76,6 +83,9 @@ impl Clients {
             outstanding: AtomicUsize::new(0),
             large_bytes: AtomicUsize::new(0),
             held_connections: AtomicUsize::new(0),
+            event_filter: Mutex::default(),
+            large_packets: LargeWrites::with_fixed_window(config.memory.connections / 4),
+            large_writes: LargeWrites::new(config.memory.large_writes),
             tenants: TenantRegistry::new(&config.client_limits),
             tls: TlsAcceptor::from_config(&config.client_tls),
             is_shutting_down: AtomicBool::new(false),

@@ -9,14 +9,14 @@ use std::sync::mpsc::Sender;
 use mio::Waker;
 use mio::net::TcpStream;
 use parking_lot::Mutex;
-use roo_base::memory::Memory;
 use roo_config::ServerConfig;
 use roo_config::port::Port;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
 use roo_replica::effect::CloseReason;
 use roo_replica::event::ConnId;
-use roo_state::watch::WatchTable;
+use roo_state::id_index::{IdIndex, MAX_UNINDEXED_IDS};
+use roo_state::watch::{WatchTable, WatcherId};
 
 use crate::shared::local::{Origin, ServerEnd};
 use crate::shared::sampler::RequestSampler;
@@ -60,6 +60,9 @@ pub enum OutboxItem {
     /// Send watch events. As in the other variants, `len` is their number of bytes in
     /// `Outbox::bytes`.
     Events { len: usize },
+    /// Send `count` watch events that other connections get too. If `len` is 0, they are those of the
+    /// previous such item.
+    SharedEvents { len: usize, count: usize },
     /// Send the answer to a four-letter word.
     FourLetterWord { len: usize },
     /// Send the reply to the oldest request in flight.
@@ -82,11 +85,24 @@ pub enum OutboxItem {
 }
 
 impl OutboxItem {
+    /// Closes a connection whose output doesn't fit into the outbox. Its client learns of missed changes when
+    /// it reconnects and registers its watches again.
+    pub(crate) const OVERFLOW: Self = Self::Close {
+        why: CloseReason::TooMuchToSend,
+        flush: false,
+    };
+
+    /// Whether its bytes are appended to the connection's output.
+    pub(crate) const fn is_copied(self) -> bool {
+        !matches!(self, Self::SlowCommit { .. } | Self::SharedEvents { .. })
+    }
+
     /// The number of its bytes in [`Outbox::bytes`].
     #[must_use]
     pub const fn size(self) -> usize {
         match self {
             Self::Events { len }
+            | Self::SharedEvents { len, .. }
             | Self::FourLetterWord { len }
             | Self::Reply { len }
             | Self::SlowCommit { len, .. }
@@ -106,6 +122,13 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    /// Closes a watcher that can't get an event.
+    pub(crate) fn overflow(&mut self, watcher: WatcherId, client: &mut ClientInfo) {
+        client.has_overflowed = true;
+        self.items
+            .push((watcher.0, client.generation, OutboxItem::OVERFLOW));
+    }
+
     /// Adds an item for a connection. The item's bytes must already have been appended to `bytes`.
     pub fn push(&mut self, key: ConnectionKey, item: OutboxItem) {
         self.items.push((key.slot, key.generation, item));
@@ -121,10 +144,21 @@ pub struct ClientInfo {
     pub session: SessionId,
     /// The client's proven identities.
     pub ids: Arc<[Id]>,
+    /// Only present if there are many `ids`.
+    pub id_index: Option<Box<IdIndex>>,
+    /// Whether it has missed an event. It gets no later ones, and is being closed.
+    pub has_overflowed: bool,
     /// When the last request arrived.
     pub last_active: Time,
     /// Whether its slot is in [`IoShared::touched`].
     pub touched: bool,
+}
+
+impl ClientInfo {
+    pub(crate) fn set_ids(&mut self, ids: Arc<[Id]>) {
+        self.id_index = (ids.len() > MAX_UNINDEXED_IDS).then(|| Box::new(IdIndex::new(&ids)));
+        self.ids = ids;
+    }
 }
 
 /// What an I/O thread shares with the replica's thread.
@@ -218,7 +252,7 @@ pub struct Arrivals {
     pub closed: Vec<Port>,
     /// Connections from inside the process.
     pub local: Vec<(ServerEnd, Origin)>,
-    /// The slots of in-process connections that have new requests, or room for more replies.
+    /// The slots of connections that can go on without an event from a socket.
     pub ready: Vec<usize>,
 }
 
@@ -247,12 +281,10 @@ impl IoHandle {
     pub fn new(waker: Waker, config: &ServerConfig) -> Self {
         Self {
             shared: Mutex::new(IoShared {
-                watches: WatchTable::with_limit(
-                    Memory::new(config.memory_limit_bytes).max_watch_bytes(),
-                ),
+                watches: WatchTable::with_limit(config.memory.watches),
                 ..IoShared::default()
             }),
-            max_outbox_bytes: config.io_thread_queue_max_bytes,
+            max_outbox_bytes: config.memory.outbox,
             arrivals: Mutex::default(),
             has_arrivals: AtomicBool::new(false),
             pending_changes: Mutex::default(),
@@ -261,6 +293,14 @@ impl IoHandle {
             parked: AtomicBool::new(false),
             waker,
         }
+    }
+
+    /// Whether `len` more bytes may go into an outbox with `queued` bytes. Small items have more room, because their clients
+    /// are rarely the ones that have filled it.
+    pub(crate) const fn has_room(&self, queued: usize, len: usize) -> bool {
+        const SMALL_ITEM_BYTES: usize = 1024;
+        queued <= self.max_outbox_bytes
+            || (len <= SMALL_ITEM_BYTES && queued / 2 <= self.max_outbox_bytes)
     }
 
     /// Adds to the arrivals, and wakes the thread if it sleeps.
@@ -307,6 +347,8 @@ mod tests {
     #[test]
     fn closing_all_sessions_includes_one_the_thread_does_not_know_yet() {
         let client = |generation, session| ClientInfo {
+            id_index: None,
+            has_overflowed: false,
             generation,
             session: SessionId(session),
             ids: Arc::from([]),

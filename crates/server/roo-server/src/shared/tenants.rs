@@ -3,7 +3,8 @@
 //!
 //! If a tenant exceeds a rate limit, its requests are delayed in their connections' input buffers
 //! (see `client::admission`). If it reaches its watch limit, reads that would set another watch are
-//! rejected. Only clients that have a permission in a subtree count towards its limits.
+//! rejected. Clients that may only read a subtree are a tenant of their own, with the same limits, and
+//! those without any permission don't count.
 //!
 //! Each server counts only what its own clients do. Limits that the whole ensemble must keep are
 //! checked by `roo_state::quota` when a write is prepared.
@@ -22,6 +23,8 @@ use roo_proto::acl::Id;
 use roo_proto::ids::Time;
 use roo_proto::quota::ServiceLimits;
 use roo_state::access;
+use roo_state::id_index::AclChecker;
+use roo_state::quota::SubtreeAccess;
 use roo_state::state::State;
 use roo_state::watch::{Meters, WatchTable, WatcherId};
 use roo_telemetry::counters::Counters;
@@ -75,6 +78,9 @@ impl Usage {
         counts.map(|count| count.load(Ordering::Relaxed)).sum()
     }
 }
+
+/// What precedes the path of a subtree in the name of its readers.
+const READERS_PREFIX: &str = "readers:";
 
 /// The name and the value of a limit.
 pub(crate) type Limit = (&'static str, u64);
@@ -149,15 +155,20 @@ struct Version {
 pub struct Tenants {
     version: Version,
     pub(crate) all: Vec<Tenant>,
-    /// The index in `all` of each subtree tenant, by its root path.
+    /// The index in `all` of each subtree tenant, by its root path. Its readers have the next one.
     pub(crate) subtrees: BTreeMap<Arc<str>, usize>,
     /// The identity of each client tenant, with its index in `all`.
     clients: Vec<(Id, usize)>,
 }
 
 impl Tenants {
+    /// All tenants, except for a subtree's readers if there have been none.
     pub fn iter(&self) -> impl Iterator<Item = &Tenant> {
-        self.all.iter()
+        let is_used =
+            |it: &Tenant| it.usage.requests.load(Ordering::Relaxed) > 0 || it.usage.watches() > 0;
+        self.all
+            .iter()
+            .filter(move |it| !it.name.starts_with(READERS_PREFIX) || is_used(it))
     }
 
     #[must_use]
@@ -186,19 +197,20 @@ impl Tenants {
         let IoShared {
             watches, clients, ..
         } = io_shared;
-        let is_counted = |WatcherId(slot), path: &str| {
-            let client = clients.get(slot as usize);
-            client.is_some_and(|client| {
-                !is_superuser(&client.ids)
-                    && self
-                        .subtree_of(state, path)
-                        .is_some_and(|(root, _)| state.may_use_subtree(root, path, &client.ids))
-            })
+        let meter_of = |WatcherId(slot), path: &str| {
+            let client = clients
+                .get(slot as usize)
+                .filter(|it| !is_superuser(&it.ids))?;
+            let (root, tenant) = self.subtree_of(state, path)?;
+            payer_of(
+                tenant,
+                state.subtree_access(root, path, &AclChecker::new(state, &client.ids)),
+            )
         };
         let mut tenants = self.all.iter();
         let is_needed = tenants.any(|tenant| tenant.limits.watches.is_some());
         let meters = || Meters::new(self.all.len(), self.subtrees.clone());
-        watches.set_meters(is_needed.then(meters), is_counted);
+        watches.set_meters(is_needed.then(meters), meter_of);
         if is_needed {
             self.publish_watch_counts(io, watches);
         } else {
@@ -223,6 +235,15 @@ impl Tenants {
                 published.store(*count, Ordering::Relaxed);
             }
         }
+    }
+}
+
+/// The index of the tenant that pays for a client in the subtree of the tenant `owner`.
+pub(crate) const fn payer_of(owner: usize, access: SubtreeAccess) -> Option<usize> {
+    match access {
+        SubtreeAccess::Write => Some(owner),
+        SubtreeAccess::ReadOnly => Some(owner + 1),
+        SubtreeAccess::None => None,
     }
 }
 
@@ -304,6 +325,7 @@ impl TenantRegistry {
             ..Tenants::default()
         };
         let previous: BTreeMap<&str, &Tenant> = old
+            .all
             .iter()
             .map(|tenant| (tenant.name.as_str(), tenant))
             .collect();
@@ -338,6 +360,8 @@ impl TenantRegistry {
         for (path, limits) in limited.by_ref().take(max_subtrees) {
             new.subtrees.insert(Arc::clone(path), new.all.len());
             new.all.push(tenant(path, None, limits));
+            new.all
+                .push(tenant(&format!("{READERS_PREFIX}{path}"), None, limits));
         }
         let omitted = limited.len();
         if omitted > 0 {

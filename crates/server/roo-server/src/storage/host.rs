@@ -113,7 +113,11 @@ impl Host for ServerHost {
         let shared = &self.shared;
         let settings = load_settings(&shared.config.lock());
         let empty = State::new(settings.rules, settings.hash_seed);
-        shared.sync_timer.exclude(|| shared.state.replace(empty));
+        shared.sync_timer.exclude(|| {
+            shared.state.replace(empty);
+            // This thread builds the next tree, and may have another heap than the old one's.
+            roo_os::memory::release_free_pages();
+        });
     }
 
     fn load_state(&mut self, file: &SnapshotFile) -> Result<(), StoreError> {

@@ -550,7 +550,7 @@ impl Slices<'_> {
         }
         self.bytes.clear();
         while !self.done && self.bytes.len() < self.part_bytes {
-            let mut state = self.shared.state.write();
+            let mut state = self.shared.state.write_any_time();
             if self.shared.state.generation() != self.generation {
                 return Err(StateReplaced);
             }

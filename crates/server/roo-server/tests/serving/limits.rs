@@ -4,7 +4,7 @@ use roo_proto::op_code;
 use roo_testkit::log::await_log;
 use roo_testkit::wire::{self, code, op};
 
-use crate::client::{multi, serve, session, wait_for, watch};
+use crate::client::{call, multi, serve, session, wait_for, watch};
 
 #[test]
 fn the_size_of_a_multi_read_is_limited() {
@@ -26,35 +26,40 @@ fn the_size_of_a_multi_read_is_limited() {
 
 #[test]
 fn the_watches_of_a_connection_are_limited() {
-    let (_server, address) = serve(|config| config.memory_limit_bytes = 500);
+    let (_server, address) = serve(|config| config.memory.watches = 200);
     let mut client = session(address);
 
     assert_eq!(watch(&mut client, "/a"), code::NO_NODE);
     assert_eq!(watch(&mut client, "/b"), code::THROTTLED_OP);
     assert_eq!(watch(&mut client, "/a"), code::NO_NODE, "it has this one");
     wait_for(address, "roo_watches", |n| n == 1);
-    await_log("a fifth of memoryLimitBytes");
+    await_log("their share of memoryLimitBytes");
 }
 
 #[test]
 fn the_events_that_wait_for_a_thread_are_limited() {
-    let (_server, address) = serve(|config| config.io_thread_queue_max_bytes = 1000);
-    let (mut watcher, path) = (session(address), format!("/{}", "a".repeat(1000)));
+    let (_server, address) = serve(|config| config.memory.outbox = 1000);
+    let (mut watcher, path) = (session(address), format!("/{}", "a".repeat(3000)));
+    let mut writer = session(address);
+    writer.create(&path, b"").unwrap();
     watch(&mut watcher, &path);
-    session(address).create(&path, b"").unwrap();
-    assert!(watcher.receive().unwrap().is_none());
-    await_log("ioThreadQueueMaxBytes");
+    watcher
+        .call(1, op::GET_CHILDREN, &wire::read_and_watch("/"))
+        .unwrap();
+    writer.call(1, op::DELETE, &wire::delete(&path)).unwrap();
+    while watcher.receive().unwrap().is_some() {}
+    await_log("wait for its thread");
 }
 
 #[test]
 fn unread_replies_are_limited() {
-    let (_server, address) = serve(|config| config.connection_write_queue_max_bytes = 1000);
+    let (_server, address) = serve(|config| config.memory.unread_output = 1000);
     let mut client = session(address);
     client.create("/a", &vec![0; 1_000_000]).unwrap();
     let reads = multi(op::GET_DATA, &wire::read("/a"), 40);
     client.send(1, op_code::MULTI_READ, &reads).unwrap();
     wait_for(address, "roo_connection_write_queue_max", |n| n == 1);
-    await_log("connectionWriteQueueMaxBytes");
+    await_log("its unread replies");
 }
 
 #[test]
@@ -80,4 +85,92 @@ fn a_long_handshake_is_refused_before_it_arrives() {
     stranger.send_raw(&1_000_000_i32.to_be_bytes());
     wait_for(address, "roo_jute_max_buffer", |n| n == 1);
     assert!(stranger.receive().unwrap().is_none());
+}
+
+#[test]
+fn a_list_of_children_is_limited() {
+    let (_server, address) = serve(|config| config.memory.reply = 1000);
+    let mut client = session(address);
+    for (name, expected) in [("a", code::OK), ("b", code::MARSHALLING_ERROR)] {
+        client
+            .create(&format!("/{}", name.repeat(600)), b"")
+            .unwrap();
+        assert_eq!(
+            call(&mut client, op::GET_CHILDREN, &wire::read("/")),
+            expected
+        );
+    }
+    await_log("refused to list the children of /:");
+}
+
+#[test]
+fn large_writes_wait_for_each_other_and_keep_their_order() {
+    let (_server, address) =
+        serve(|config| (config.memory.large_writes, config.io_threads) = (1, 2));
+    let set = |xid| wire::packet(xid, op::SET_DATA, &wire::set("/", &[0; 5000]));
+    let mut clients = Vec::from_iter((0..4).map(|_| session(address)));
+    for client in &mut clients {
+        client.send_raw(&Vec::from_iter((1..=10).flat_map(set)));
+    }
+    drop(clients.pop());
+    for client in &mut clients {
+        assert!((1..=10).all(|xid| client.reply_to(xid).unwrap().error == code::OK));
+    }
+    wait_for(address, "roo_large_writes", |n| n > 0);
+}
+
+/// A copy of the events for each watcher would take 60 MB.
+#[test]
+fn the_end_of_a_large_session_is_atomic_and_its_events_are_shared() {
+    const NODES: usize = 10_000;
+    let (_server, address) = serve(|config| config.memory.connections = 8 << 20);
+    let (mut owner, create) = (
+        session(address),
+        wire::create(&format!("/{}", "n".repeat(80)), b"", 3),
+    );
+    for _ in 0..10 {
+        assert_eq!(
+            call(
+                &mut owner,
+                op::MULTI,
+                &multi(op::CREATE, &create, NODES / 10)
+            ),
+            code::OK
+        );
+    }
+    let mut watchers = Vec::from_iter((0..50).map(|_| session(address)));
+    for watcher in &mut watchers {
+        assert_eq!(
+            call(
+                watcher,
+                op::ADD_WATCH,
+                &wire::Encoder::new().text("/").int(1).0
+            ),
+            code::OK
+        );
+    }
+    owner.send(1, op::CLOSE_SESSION, &[]).unwrap();
+    for watcher in &mut watchers {
+        // The first event arrives while most nodes still exist.
+        watcher.receive().unwrap().unwrap();
+        watcher.send(1, op::EXISTS, &wire::read("/")).unwrap();
+        assert_eq!(
+            watcher.receive_until(1).unwrap().len(),
+            NODES,
+            "the other events, and the reply"
+        );
+    }
+}
+
+#[test]
+fn a_burst_of_large_requests_waits_in_the_sockets() {
+    let (_server, address) =
+        serve(|config| config.memory = roo_base::memory::MemoryBudget::new(128 << 20, 1 << 20));
+    let set = &wire::set("/", &vec![0; 1_000_000]);
+    let clients = Vec::from_iter((0..40).map(|_| session(address)));
+    std::thread::scope(|scope| {
+        for mut client in clients {
+            scope.spawn(move || assert_eq!(call(&mut client, op::SET_DATA, set), code::OK));
+        }
+    });
 }

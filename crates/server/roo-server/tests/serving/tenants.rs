@@ -175,6 +175,7 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
     let replies = replies.map(|reply| (reply.xid, reply.error));
     assert_eq!(replies, [(2, code::OK), (3, code::THROTTLED_OP)]);
     // What a client registers again after a reconnection is accepted.
+    let mut resumed = Client::connect(address, &session(address).resumption()).unwrap();
     let again = Encoder::new()
         .long(1 << 40)
         .int(0)
@@ -183,12 +184,12 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
         .text("/app/d");
     let again = again.int(0);
     assert_eq!(
-        other.call(-8, op::SET_WATCHES, &again.0).unwrap().error,
+        resumed.call(-8, op::SET_WATCHES, &again.0).unwrap().error,
         code::OK
     );
     wait_for(address, "roo_tenant_watches_/app", |n| n == 5);
     wait_for(address, "roo_tenant_watches_refused_/app", |n| n == 4);
-    drop(other);
+    drop((other, resumed));
     wait_for(address, "roo_tenant_watches_/app", |n| n < 3);
     assert_eq!(watch(&mut one, "/app/b"), code::NO_NODE);
 }
@@ -376,4 +377,33 @@ fn a_request_keeps_all_limits_that_apply_unless_it_is_the_superusers() {
     for request in &requests {
         assert_eq!(call(&mut client, op::MULTI, request), code::OK);
     }
+}
+
+#[test]
+fn only_a_resumed_session_may_restore_more_watches_than_the_limit() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app"], "watches=1");
+    let restore = |client: &mut Client, path| call(client, op::SET_WATCHES, &watch_again(path));
+    let (mut first, mut second) = (session(address), session(address));
+    assert_eq!(restore(&mut first, "/app/a"), code::OK);
+    assert_eq!(restore(&mut second, "/app/b"), code::THROTTLED_OP);
+    wait_for(address, "roo_tenant_watches_/app", |n| n == 1);
+
+    let mut resumed = Client::connect(address, &second.resumption()).unwrap();
+    assert_eq!(restore(&mut resumed, "/app/b"), code::OK);
+    assert_eq!(restore(&mut resumed, "/app/c"), code::THROTTLED_OP);
+}
+
+#[test]
+fn readers_have_limits_of_their_own() {
+    let (_server, address) = serve(enforcing);
+    limit(address, &["app"], "watches=1");
+    let (mut owner, mut reader) = (owner_of(address, "/app"), session(address));
+    let acl = wire::set_acl("/app", &[(31, "auth", ""), (1, "world", "anyone")]);
+    assert_eq!(call(&mut owner, op::SET_ACL, &acl), code::OK);
+    for client in [&mut reader, &mut owner] {
+        assert_eq!(watch(client, "/app/a"), code::NO_NODE);
+        assert_eq!(watch(client, "/app/b"), code::THROTTLED_OP);
+    }
+    assert_eq!(metric(address, "roo_tenant_requests_readers:/app"), 2);
 }

@@ -27,7 +27,7 @@ fn log(on_failure: OnFailure) -> Arc<AuditLog> {
 
 /// Adds lines until the queue is full.
 fn fill(audit: &Audit<'_>) -> usize {
-    let reason = "x".repeat(limits::AUDIT_QUEUE_BYTES / 16);
+    let reason = "x".repeat(AuditSettings::default().queue_bytes / 16);
     let client = Client {
         session: SessionId(0),
         ids: &[],

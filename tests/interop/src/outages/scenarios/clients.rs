@@ -13,13 +13,10 @@ use roo_testkit::wire::{self, code, op};
 use super::Scenario;
 use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 
-/// The memory of a small container, and the limit that RooKeeper derives from it. Apache ZooKeeper
-/// ignores the setting.
-const CONTAINER_MB: u64 = 256;
-pub(super) const SMALL_MEMORY: &[&str] = &["memoryLimitBytes=204800000"];
+pub(super) const SMALL_MEMORY: &[&str] = &[crate::cost::SMALL_MEMORY];
 
 /// These scenarios compete for the machine's CPUs and disk, so their pauses vary more.
-const BUSY: Scenario = Scenario {
+pub(super) const BUSY: Scenario = Scenario {
     noise_ms: 1000,
     ..Scenario::HARMLESS
 };
@@ -79,15 +76,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "many-checks",
         description: "a client with 1,000 identities sends a multi of 55,000 checks",
         script: many_checks,
-        is_open: true,
-        ..BUSY
-    },
-    Scenario {
-        name: "long-ephemerals",
-        description: "with little memory, a session ends with 990 ephemerals below a 300 KB name",
-        script: long_ephemerals,
-        settings: SMALL_MEMORY,
-        goals: &[],
+
         ..BUSY
     },
 ];
@@ -150,43 +139,6 @@ fn slow_reader(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-fn long_ephemerals(trial: &mut Trial) -> Result<()> {
-    let leader = trial.cluster.await_leader()?;
-    let mut owner = trial.session(leader)?;
-    let parent = format!("/{}", "p".repeat(300_000));
-    owner.call_ok(
-        "create the parent",
-        op::CREATE,
-        &wire::create(&parent, b"", 0),
-    )?;
-    for number in 0..990 {
-        let request = wire::create(&format!("{parent}/{number}"), b"", wire::EPHEMERAL);
-        owner.call_ok("create an ephemeral node", op::CREATE, &request)?;
-    }
-    let leader = trial.begin()?;
-    owner.send(1, op::CLOSE_SESSION, &[])?;
-    pause(Duration::from_secs(5));
-    let mut peak = 0;
-    for id in trial.cluster.ids() {
-        peak = peak.max(trial.peak_memory(id)?);
-    }
-    // Apache's servers have stopped serving by now, so a restart would show nothing.
-    if trial.is_ours() {
-        let follower = trial.cluster.others(leader)[0];
-        trial.cluster.member_mut(follower).kill()?;
-        trial.cluster.start(follower)?;
-        let stat = trial.session(follower)?.synced(|it| it.stat(&parent))?;
-        trial.require(stat.is_some_and(|it| it.children == 0), "the nodes stay");
-        trial.note("a follower is restarted afterwards");
-        for id in trial.cluster.ids() {
-            peak = peak.max(trial.peak_memory(id)?);
-        }
-    }
-    trial.require(peak <= CONTAINER_MB, "too much memory");
-    trial.note(format!("a peak of {peak} MB"));
-    Ok(())
-}
-
 fn many_watches(trial: &mut Trial) -> Result<()> {
     let name = "w".repeat(794);
     let watch = |number| wire::read_and_watch(&format!("/{number:05}{name}"));
@@ -194,6 +146,7 @@ fn many_watches(trial: &mut Trial) -> Result<()> {
     let leader = trial.begin()?;
     let codes = pipeline(&mut trial.session(leader)?, op::EXISTS, &requests)?;
     let refused = codes.iter().filter(|it| **it != code::NO_NODE).count();
+    trial.note_latency();
     trial.require(refused == 0, format!("{refused} watches are refused"));
     Ok(())
 }
@@ -218,6 +171,7 @@ fn long_handshakes(trial: &mut Trial) -> Result<()> {
         strangers.push(stream);
     }
     pause(Duration::from_secs(1));
+    trial.note_latency();
     trial.dropped += usize::from(watcher.exists("/").is_err());
     Ok(())
 }
@@ -243,6 +197,7 @@ fn many_checks(trial: &mut Trial) -> Result<()> {
     let is_answered = session
         .call(op::MULTI, &request)
         .is_ok_and(|it| it.error == 0);
+    trial.note_latency();
     trial.require(is_answered, "the multi fails");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use roo_client::subtree::Listing;
-use roo_client::{Acl, Bytes, Children, Client, Error, ErrorKind, Node, Stat, acls};
+use roo_client::{Acl, Children, Client, Error, ErrorKind, Node, Stat, acls};
 use roo_proto::path::join;
 use serde_json::{Map, Value, json};
 
@@ -17,9 +17,6 @@ use super::print_with_stat;
 use crate::errors::{check_path, node_failure, operation_failure};
 use crate::failure::{Failure, Result};
 use crate::output::Output;
-
-/// Children per request of `ls`.
-const PAGE_SIZE: u32 = 10_000;
 
 /// How many stats `ls -l` requests at a time.
 const STATS_IN_FLIGHT: usize = 500;
@@ -99,20 +96,9 @@ fn stats_json<'a>(stats: impl Iterator<Item = (&'a str, Option<&'a Stat>)>) -> V
 /// Lists the children page by page if the server supports that, because a single reply for a huge
 /// node would exceed the packet limit.
 async fn all_children(client: &Client, path: &str) -> Result<Children, Error> {
-    let (mut names, mut position) = (Vec::new(), Bytes::new());
-    loop {
-        let page = match client.children_page(path, &position, PAGE_SIZE).await {
-            Err(error) if *error.kind() == ErrorKind::Unimplemented && position.is_empty() => {
-                return client.children(path).await;
-            }
-            page => page?,
-        };
-        names.extend(page.names);
-        if !page.has_more {
-            let stat = page.stat;
-            return Ok(Children { names, stat });
-        }
-        position = page.position;
+    match client.paged_children(path).await? {
+        Some(children) => Ok(children),
+        None => client.children(path).await,
     }
 }
 
@@ -148,7 +134,7 @@ async fn subtree(shell: &mut Shell, args: &ParsedArguments, path: &str) -> Resul
     let (client, events) = (&client, args.has("w").then_some(&shell.events));
     let children = |path: String| async move {
         let Some(events) = events else {
-            return client.children(&path).await;
+            return client.all_children(&path).await;
         };
         let (children, watch) = client.children_and_watch(&path).await?;
         events.forward_one_shot(watch, Source::Children, &path);

@@ -75,6 +75,15 @@ fn each_problem_of_a_server_is_found() {
     let cases: &[(Change, &str)] = &[
         (|_, _| {}, ""),
         (
+            |it, _| {
+                it.tree_memory = Some(TreeMemory {
+                    used_bytes: 7 << 20,
+                    limit_bytes: 8 << 20,
+                })
+            },
+            "server 2: znodes use 7.0 MiB of memory; their limit is 8.0 MiB",
+        ),
+        (
             |it, _| (it.role, it.role_ms) = (Role::Looking, None),
             "server 2 has no leader",
         ),

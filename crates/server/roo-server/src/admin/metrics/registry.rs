@@ -546,6 +546,16 @@ const COMPUTED: &[Metric] = &[
         "Watches refused because of a tenant's limit.",
         |sample| sample.tenants(|usage| usage.watches_refused.load(Ordering::Relaxed)),
     )),
+    gauge(
+        "roo_znode_memory_bytes",
+        "Memory that znodes and their ACLs count for.",
+        |sample| Some(sample.tree.as_ref()?.memory.used_bytes.into()),
+    ),
+    gauge(
+        "roo_znode_memory_limit_bytes",
+        "The znodes' share of memoryLimitBytes.",
+        |sample| Some(sample.tree.as_ref()?.memory.limit_bytes.into()),
+    ),
     labelled_gauge(
         "roo_disk_free_bytes",
         "directory",

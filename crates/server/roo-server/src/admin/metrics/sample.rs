@@ -11,6 +11,7 @@ use roo_config::ServerConfig;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::quota::StatsTrack;
 use roo_replica::{Replica, Role};
+use roo_status::status::TreeMemory;
 use roo_store::disk::Space;
 use roo_store::health::Health;
 use roo_telemetry::disk_monitor::DiskUsage;
@@ -18,6 +19,7 @@ use roo_zab::status::Status;
 
 use super::Metrics;
 use super::process::Process;
+use crate::admin::local_status::tree_memory;
 use crate::admin::response::Value;
 use crate::security::acceptor::{TlsAcceptor, time_left};
 use crate::shared::Shared;
@@ -51,6 +53,7 @@ pub(super) struct Tree {
     pub(super) nodes: usize,
     pub(super) ephemerals: usize,
     pub(super) data_bytes: u64,
+    pub(super) memory: TreeMemory,
     pub(super) sessions: usize,
     pub(super) quotas: Vec<Quota>,
 }
@@ -87,7 +90,7 @@ impl<'a> MetricsSample<'a> {
             now: shared.clock.now(),
             role,
             role_since,
-            tree: tree(shared),
+            tree: tree(shared, &metrics.config),
             watches: watches(shared),
             replica: replica_sample,
             replica_delay: replica.delay,
@@ -193,7 +196,7 @@ impl<'a> MetricsSample<'a> {
     }
 }
 
-fn tree(shared: &Shared) -> Option<Tree> {
+fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
     let state = shared.state.read_within(SAMPLE_TIMEOUT)?;
     let quota = |(path, limits, usage): (&str, StatsTrack, StatsTrack)| {
         let hard_or_soft = |hard: i64, soft: i64| if hard >= 0 { hard } else { soft };
@@ -211,6 +214,7 @@ fn tree(shared: &Shared) -> Option<Tree> {
         nodes: state.tree.node_count() + 1,
         ephemerals: state.ephemeral_count(),
         data_bytes: state.tree.data_size(),
+        memory: tree_memory(&state, config),
         sessions: state.sessions().len(),
         quotas: state.quota_usages().map(quota).collect(),
     })

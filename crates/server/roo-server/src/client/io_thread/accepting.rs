@@ -296,6 +296,8 @@ impl Sockets {
                 generation: 0,
                 session: NO_SESSION,
                 ids: Arc::from([]),
+                id_index: None,
+                has_overflowed: false,
                 last_active: now,
                 touched: false,
             });
@@ -303,8 +305,9 @@ impl Sockets {
         if let Some(peer) = io_shared.clients.get_mut(slot) {
             peer.generation = self.generation;
             peer.session = NO_SESSION;
-            peer.ids = ids;
+            peer.set_ids(ids);
             peer.last_active = now;
+            peer.has_overflowed = false;
         }
         drop(io_shared);
         let deadline = now.after(Duration::from_millis(

@@ -58,7 +58,8 @@ impl Sockets {
     /// Resumes the connections whose delay has ended, or for which the lease has been renewed.
     pub(super) fn resume_delayed(&mut self, now: Time) {
         let is_renewed = |old: &mut Lease| *old != self.shared.state.lease();
-        if self.delays.old_lease.take_if(is_renewed).is_some() {
+        let is_renewed = self.delays.old_lease.take_if(is_renewed).is_some();
+        if std::mem::take(&mut self.delays.awaits_transaction) || is_renewed {
             for slot in std::mem::take(&mut self.delays.awaiting_lease) {
                 self.enqueue(slot);
             }

@@ -84,7 +84,7 @@ impl Sockets {
     /// resume: (index in `chunks`, index in the round's connections). Returns whether work remains.
     fn serve_some(&mut self, io: &IoHandle, now: Time, next: &mut (usize, usize)) -> bool {
         let shared = Arc::clone(&self.shared);
-        let state = shared.state.read();
+        let state = shared.state.read_any_time();
         let mut io_shared = io.shared.lock();
         self.wake_confirmed_reads(io);
         self.take_outbox(&shared, &mut io_shared, now);
@@ -176,14 +176,16 @@ impl Sockets {
             let counted = std::mem::replace(&mut conn.budget.accounted_bytes, memory);
             self.buffer_bytes = self.buffer_bytes - counted + memory;
             let is_open = conn.phase != Phase::Dead;
-            if is_open && conn.unsent() > self.config.connection_write_queue_max_bytes {
+            if is_open && conn.unsent() > self.config.memory.unread_output {
                 Counters::inc(&self.shared.stats.counters.connection_write_queue_max);
-                tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client: its unread replies and events exceed connectionWriteQueueMaxBytes");
+                tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client: its unread replies and events exceed their share of memoryLimitBytes");
                 conn.phase = Phase::Dead;
             }
-            let has_slow_reader = conn.unsent() > self.config.connection_write_queue_bytes;
+            let has_slow_reader = conn.unsent() > self.config.memory.unread_replies;
             let is_blocked = conn.throttled_since.is_some()
                 || conn.awaiting_lease_since.is_some()
+                || conn.write_ticket.is_some()
+                || conn.awaits_input_memory
                 || conn.delayed_until.is_some()
                 || conn.read_index.is_waiting();
             let is_deferred = conn.budget.is_exhausted || conn.budget.is_sending;
@@ -201,7 +203,7 @@ impl Sockets {
                 conn.phase = Phase::Dead;
             }
             if conn.phase == Phase::Dead {
-                self.drop_connection(slot);
+                self.drop_in_steps(slot);
             } else if should_requeue {
                 self.enqueue(slot);
             }
@@ -266,21 +268,26 @@ fn deferred_turn(
 
 /// Serves a connection's buffered input, followed by the newly `received` bytes.
 fn serve_input(round: &mut Round<'_>, slot: usize, conn: &mut Connection, received: &[u8]) {
-    let is_closing = |conn: &Connection| matches!(conn.phase, Phase::Dead | Phase::Flushing);
     if !conn.input.is_empty() {
         let mut input = std::mem::take(&mut conn.input);
         input.extend_from_slice(received);
         let served = round.serve(slot_of(slot), conn, &input);
-        if !is_closing(conn) && served < input.len() {
+        if !conn.is_closing() && served < input.len() {
             input.drain(..served);
+            if served > limits::READ_STEP_BYTES {
+                input.shrink_to_fit();
+            }
             conn.input = input;
         }
     } else if !received.is_empty() {
         let served = round.serve(slot_of(slot), conn, received);
-        if !is_closing(conn) {
+        if !conn.is_closing() {
             let rest = received.get(served..).unwrap_or_default();
             conn.input.extend_from_slice(rest);
         }
+    }
+    if conn.awaits_transaction {
+        round.answer_held_pings(slot_of(slot), conn);
     }
     let since = conn.budget.deferred_at.unwrap_or(round.now);
     conn.budget.deferred_at = conn.budget.is_exhausted.then_some(since);

@@ -115,7 +115,7 @@ fn no_record_contains_parts_of_two_packets() {
 #[test]
 fn a_slow_reader_receives_all_replies() {
     const READS: i32 = 60;
-    let (pki, server) = setup(|config| config.connection_write_queue_bytes = 1 << 20);
+    let (pki, server) = setup(|config| config.memory.unread_replies = 1 << 20);
     let mut client = Client::connect(server.secure, pki.client(Some("alice")));
     let data: Vec<u8> = (0..1_000_000_u32).map(|n| n.to_le_bytes()[0]).collect();
     assert_eq!(

@@ -39,14 +39,14 @@ pub(super) const PROCESS: &[Metric] = &[
     labelled_gauge(
         "jvm_memory_bytes_used",
         "area",
-        "Memory that the server uses. There is no JVM; this keeps existing heap alerts working.",
+        "Memory that the server uses. There is no JVM; this is for existing dashboards.",
         |sample| heap(sample.process.resident_bytes),
     ),
     labelled_gauge(
         "jvm_memory_bytes_max",
         "area",
         "Memory that the server may use, see memoryLimitBytes.",
-        |sample| heap(sample.shared.memory.limit()),
+        |sample| heap(sample.shared.memory.budget.limit),
     ),
     gauge("jvm_threads_current", "Threads of the server.", |sample| {
         Some(sample.process.threads.into())

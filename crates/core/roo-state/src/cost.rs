@@ -1,0 +1,34 @@
+//! What data costs in memory. The memory limit and the quotas of tenants both use these numbers.
+//!
+//! A cost is an upper estimate in bytes. It includes what a node needs later: when it's changed, written
+//! to a snapshot, or deleted.
+
+use roo_proto::acl::Acl;
+
+/// A node, its entries in the indexes, and the fields that it gets when it's changed or has children.
+const NODE_BYTES: u64 = 128;
+
+/// An ephemeral node's entry in its session's set, and the header of the event for its deletion.
+const EPHEMERAL_BYTES: u64 = 48;
+
+/// What the leader keeps for each parent of a session's nodes while that session ends.
+pub(crate) const ENDING_PARENT_BYTES: u64 = 400;
+
+/// An interned ACL without its entries.
+const ACL_BYTES: u64 = 160;
+
+/// An entry of an ACL without its strings, including its share of an index.
+const ACL_ENTRY_BYTES: usize = 144;
+
+/// The cost of `count` nodes, of which `ephemerals` are ephemeral, without their ACLs. `bytes` is the
+/// size of their data and their full paths: the tree only stores names, but snapshots and events repeat
+/// the whole path.
+pub(crate) const fn of_nodes(count: u64, ephemerals: u64, bytes: u64) -> u64 {
+    count * NODE_BYTES + ephemerals * EPHEMERAL_BYTES + bytes
+}
+
+/// The cost of an ACL. Its strings count twice, because a snapshot encodes all ACLs at once.
+pub(crate) fn of_acl(list: &[Acl]) -> u64 {
+    let entry = |acl: &Acl| ACL_ENTRY_BYTES + 2 * (acl.id.scheme.len() + acl.id.id.len());
+    ACL_BYTES + list.iter().map(entry).sum::<usize>() as u64
+}

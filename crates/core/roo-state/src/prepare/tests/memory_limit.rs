@@ -1,0 +1,91 @@
+//! What counts towards the memory limit.
+
+use super::*;
+
+/// Creates nodes with these names below `parent` until one is refused. Returns their number and the error.
+fn fill(fixture: &mut Fixture, parent: &str, name: &str) -> (usize, ErrorCode) {
+    let codes = (0..1000).map(|it| fixture.ask(&create(&format!("{parent}/{it}{name}"), 0)));
+    codes
+        .enumerate()
+        .find(|(_, code)| *code != ErrorCode::OK)
+        .unwrap()
+}
+
+fn small_server() -> Fixture {
+    let mut fixture = Fixture::new(Rules {
+        enforce_quota: true,
+        ..Rules::default()
+    });
+    fixture.rules.max_tree_bytes = 100_000;
+    fixture
+}
+
+#[test]
+fn pending_writes_and_the_names_of_ancestors_count() {
+    let (mut fixture, parent) = (small_server(), format!("/{}", "p".repeat(10_000)));
+    fixture.ask(&create(&parent, 0));
+    assert_eq!(
+        fill(&mut fixture, &parent, ""),
+        (8, ErrorCode::THROTTLED_OP)
+    );
+    fixture.settle();
+    assert!(fixture.state.tree.memory() <= 100_000);
+    assert_eq!(fixture.overlay.growth, 0);
+}
+
+#[test]
+fn a_tenant_beyond_what_its_quota_stands_for_leaves_room_for_others() {
+    let mut fixture = small_server();
+    for top in ["/greedy", "/modest"] {
+        fixture.ask(&create(top, 0));
+        limit(&mut fixture, top, "countHardLimit=20");
+    }
+    assert_eq!(
+        fill(&mut fixture, "/greedy", &"n".repeat(10_000)),
+        (7, ErrorCode::QUOTA_EXCEEDED)
+    );
+    fixture.settle();
+    let path = format!("/greedy/0{}", "n".repeat(10_000));
+    assert_eq!(
+        fixture.ask(&set_acl(&path, PERM_ALL, 100)),
+        ErrorCode::QUOTA_EXCEEDED
+    );
+    assert_eq!(
+        fill(&mut fixture, "/modest", &"n".repeat(500)),
+        (19, ErrorCode::QUOTA_EXCEEDED)
+    );
+}
+
+#[test]
+fn the_cost_of_a_subtree_returns_to_zero() {
+    let (mut fixture, paths) = (
+        small_server(),
+        ["/top/a", "/top/a/bb", "/top/a/bb/ccc", "/top/d"],
+    );
+    fixture.ask(&create("/top", 0));
+    for (others, path) in (0..).zip(paths) {
+        fixture.ask(&create(path, 0));
+        fixture.ask(&set_acl(path, PERM_ALL, others));
+    }
+    fixture.settle();
+    let cost = |state: &State| state.tree.cost_below(state.tree.find("/top").unwrap());
+    assert!(cost(&fixture.state) > 10 * 144, "ACLs count");
+    for path in paths.iter().rev() {
+        fixture.ask(&delete(path, -1));
+    }
+    fixture.settle();
+    assert_eq!(cost(&fixture.state), 0);
+    assert!(fixture.state.tree.spare_memory() > 0);
+}
+
+#[test]
+fn a_multi_of_as_many_checks_as_fit_into_a_request_succeeds() {
+    let check = |_| MultiOp::Check {
+        path: "/".into(),
+        version: -1,
+    };
+    assert_eq!(
+        small_server().ask(&Request::Multi((0..58_000).map(check).collect())),
+        ErrorCode::OK
+    );
+}

@@ -1,0 +1,47 @@
+//! Adds up the [cost](crate::cost) of the tree and of its subtrees, in constant time.
+
+use super::{NodeId, SnapshotCursor, Tree};
+use crate::cost;
+
+impl Tree {
+    /// The cost of all nodes and ACLs in bytes.
+    #[must_use]
+    pub fn memory(&self) -> u64 {
+        let ephemerals = self.ephemeral_count as u64;
+        let parents = ephemerals.min(self.extras.parents() as u64);
+        cost::of_nodes(self.live as u64, ephemerals, self.bytes)
+            + parents * cost::ENDING_PARENT_BYTES
+            + self.acls.memory()
+    }
+
+    /// The memory in bytes that deleted and overwritten nodes still take: free slots, and what a running
+    /// snapshot has yet to write.
+    #[must_use]
+    pub fn spare_memory(&self) -> u64 {
+        let slots = self.nodes.spare_bytes() + self.extras.spare_bytes() + self.blobs.spare_bytes();
+        slots + self.snapshot_backlog()
+    }
+
+    /// The bytes that count towards `limit`. Spare memory counts beyond a quarter of it, so that deleting
+    /// nodes makes room even if it frees nothing.
+    #[must_use]
+    pub fn used_memory(&self, limit: u64) -> u64 {
+        self.memory() + self.spare_memory().saturating_sub(limit / 4)
+    }
+
+    /// The bytes of old records that wait for a running snapshot.
+    pub(crate) fn snapshot_backlog(&self) -> u64 {
+        self.snapshot
+            .as_ref()
+            .map_or(0, SnapshotCursor::backlog_bytes)
+    }
+
+    /// The cost of the nodes below a node in bytes, as if none of them shared its ACL.
+    #[must_use]
+    pub fn cost_below(&self, id: NodeId) -> u64 {
+        self.parent_info(id).map_or(0, |it| {
+            let bytes = it.bytes_below + it.overhead_below;
+            cost::of_nodes(it.descendants.into(), it.ephemerals_below.into(), bytes)
+        })
+    }
+}

@@ -1,0 +1,197 @@
+//! The reasons for which a connection's input has to wait, apart from the limits of tenants.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use roo_base::limits;
+use roo_proto::frame::{self, FrameStatus};
+use roo_proto::op_code;
+use roo_proto::request::RequestHeader;
+use roo_replica::lease::Lease;
+use roo_replica::read_index::ReadIndexState;
+use roo_telemetry::counters::Counters;
+
+use crate::client::connection::{Connection, Phase};
+use crate::client::fair_share;
+use crate::client::serving::Round;
+
+/// How long a large packet waits in its socket. It's then read anyway, because the connections that have
+/// the memory may never finish theirs. If one of them only waits for a slow disk, the wait begins again.
+const MAX_INPUT_WAIT: Duration = Duration::from_secs(2);
+
+impl Round<'_> {
+    /// Checks that the server's lease from the leader allows serving the connection's input.
+    /// Returns the lease if it's too old.
+    pub(super) fn check_lease(&self, conn: &mut Connection) -> Option<Lease> {
+        let lease = self.shared.state.lease();
+        let arrived = conn.awaiting_lease_since.unwrap_or(self.now);
+        let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
+        if lease.since >= self.now || lease.covers(timeout_ms, arrived, self.now) {
+            conn.awaiting_lease_since = None;
+            return None;
+        }
+        Some(lease)
+    }
+
+    /// Holds the connection's input until the lease is renewed, or the replica closes the connection.
+    pub(super) fn await_lease(&mut self, slot: u32, conn: &mut Connection, lease: Lease) {
+        conn.paused = true;
+        conn.awaiting_lease_since.get_or_insert(self.now);
+        self.delays.old_lease.get_or_insert(lease);
+        self.delays.awaiting_lease.insert(slot as usize);
+    }
+
+    pub(super) fn count_held(&self, was_held: bool, is_held: bool) {
+        let held = &self.shared.clients.held_connections;
+        match (was_held, is_held) {
+            (false, true) => held.fetch_add(1, Ordering::Relaxed),
+            (true, false) => held.fetch_sub(1, Ordering::Relaxed),
+            (false, false) | (true, true) => 0,
+        };
+    }
+
+    pub(super) fn has_slow_reader(&self, conn: &Connection) -> bool {
+        let is_slow = conn.unsent() > self.config.memory.unread_replies;
+        if is_slow {
+            Counters::inc(&self.shared.stats.counters.connection_write_queue);
+        }
+        is_slow
+    }
+
+    /// Whether the connection must wait, because it has too many requests in flight or too many
+    /// unread replies.
+    pub(super) fn must_wait(&self, conn: &mut Connection) -> bool {
+        let counters = &self.shared.stats.counters;
+        if self.has_slow_reader(conn) {
+            return true;
+        }
+        let in_flight = conn.in_flight.len();
+        if in_flight == 0 {
+            return false;
+        }
+        let outstanding = self.shared.clients.outstanding.load(Ordering::Relaxed);
+        let held = self.shared.clients.held_connections.load(Ordering::Relaxed);
+        let limit = self.config.max_in_flight_per_connection;
+        let limit = if (limit > 0 && in_flight >= limit) || self.is_memory_low {
+            &counters.max_in_flight_per_connection
+        } else if fair_share::must_wait(
+            self.config.global_outstanding_limit,
+            outstanding,
+            in_flight,
+            held,
+        ) {
+            conn.is_held_by_global_limit = true;
+            &counters.global_outstanding_limit
+        } else {
+            return false;
+        };
+        Counters::inc(limit);
+        true
+    }
+
+    /// Whether the request throttle holds back a request. If the request became stale while it
+    /// waited, closes the connection, because later requests must not overtake it.
+    pub(super) fn is_held_by_throttle(&mut self, slot: u32, conn: &mut Connection) -> bool {
+        let throttle = &self.config.request_throttle;
+        if throttle.max_requests == 0 {
+            return false;
+        }
+        let counters = &self.shared.stats.counters;
+        let waited_ms = conn
+            .throttled_since
+            .map_or(0, |since| self.now.millis_since(since));
+        let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
+        let stale = throttle.is_stale(conn.at_eof || conn.hung_up, waited_ms, timeout_ms);
+        if stale && throttle.drop_stale {
+            Counters::inc(&counters.stale_requests_dropped);
+            conn.throttled_since = None;
+            conn.phase = Phase::Dead;
+            return true;
+        }
+        let outstanding = self.shared.clients.outstanding.load(Ordering::Relaxed);
+        if !throttle.is_full(outstanding) {
+            if stale {
+                Counters::inc(&counters.stale_requests);
+            }
+            return false;
+        }
+        Counters::inc(&counters.request_throttle_wait_count);
+        conn.throttled_since.get_or_insert(self.now);
+        if !conn.is_in_wait_queue {
+            conn.is_in_wait_queue = true;
+            self.wait_queue.push_back((slot as usize, conn.generation));
+        }
+        true
+    }
+
+    /// Returns a function with which another thread can give a connection a turn.
+    pub(super) fn waker(&self, slot: u32) -> impl FnOnce() + use<> {
+        let io = self.shared.clients.io.get(self.io_index).map(Arc::clone);
+        move || {
+            io.iter()
+                .for_each(|io| io.add_arrivals(|it| it.ready.push(slot as usize)))
+        }
+    }
+
+    /// Leaves the rest of a large packet of `bytes` in the socket while too many others are being received.
+    #[inline]
+    pub(super) fn await_input_memory(&mut self, slot: u32, conn: &mut Connection, bytes: usize) {
+        if bytes <= limits::READ_STEP_BYTES {
+            return;
+        }
+        let (ticket, deadline) = conn.input_ticket.get_or_insert_with(|| {
+            (
+                self.shared
+                    .clients
+                    .large_packets
+                    .enter(bytes, self.waker(slot)),
+                self.now.after(MAX_INPUT_WAIT),
+            )
+        });
+        if self.now >= *deadline && ticket.is_behind_blocked() {
+            *deadline = self.now.after(MAX_INPUT_WAIT);
+        }
+        if self.now < *deadline && !ticket.is_admitted() {
+            (conn.paused, conn.awaits_input_memory) = (true, true);
+            self.delays
+                .connections
+                .insert((*deadline, slot as usize, conn.generation));
+        }
+    }
+
+    /// Holds the connection's input if a transaction is partly applied.
+    pub(super) fn await_transaction(&mut self, slot: u32, conn: &mut Connection) {
+        if self.state.is_mid_transaction() {
+            self.await_lease(slot, conn, self.shared.state.lease());
+            (self.delays.awaits_transaction, conn.awaits_transaction) = (true, true);
+        }
+    }
+
+    /// Answers the pings behind a request that waits for a transaction, and removes them from the input.
+    /// Clients recognise the reply by its xid, and would give up without it.
+    pub(super) fn answer_held_pings(&mut self, slot: u32, conn: &mut Connection) {
+        // A read index covers the input up to an offset, so no packet may move before that.
+        if !matches!(conn.read_index, ReadIndexState::Idle) {
+            return;
+        }
+        let (mut at, max_bytes) = (0, self.config.jute_max_buffer);
+        while let Some(FrameStatus::Packet(packet)) = conn
+            .input
+            .get(at..)
+            .map(|rest| frame::front(rest, max_bytes))
+        {
+            let end = at + frame::LENGTH_SIZE + packet.len();
+            if let Some((header, _)) = RequestHeader::split(packet)
+                && header.op == op_code::PING
+            {
+                conn.input.drain(at..end);
+                self.count_received(conn);
+                self.read(slot, conn, header, &[]);
+                // One is enough for this turn.
+                return;
+            }
+            at = end;
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Tells the other servers that the replica thread is busy, and not dead.
+//!
+//! Heartbeats are only sent between two steps of the replica. Within a step, its loops report their
+//! [`Progress`] here. A thread that is blocked or frozen reports none, and is replaced as usual.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use roo_peer::PeerLinks;
+use roo_state::progress::Progress;
+
+/// The shortest time between two signs of life.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// Returns the replica's callback, which sends signs of life on all links.
+pub(crate) fn on_progress(links: Arc<PeerLinks>) -> Progress {
+    let last = Mutex::new(Instant::now());
+    Progress::new(move || {
+        let (mut last, now) = (last.lock(), Instant::now());
+        if now - *last >= INTERVAL {
+            *last = now;
+            links.keep_alive();
+        }
+    })
+}
