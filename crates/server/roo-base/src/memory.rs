@@ -27,6 +27,8 @@ pub struct MemoryBudget {
     /// One connection's watches. It's less than `connections`, so that a single client gets an error
     /// instead of being closed.
     pub watches: usize,
+    /// The sessions that clients have left behind at this server.
+    pub abandoned_sessions: usize,
     /// One reply with a list of children, or with the results of a multiRead.
     pub reply: usize,
     /// The paths in the response to an admin command such as `dump`.
@@ -84,6 +86,7 @@ impl MemoryBudget {
             tree: limit - base / 2,
             connections: (scale / 16 * 3).max(requests(4)),
             watches: scale / 8,
+            abandoned_sessions: share(64, 64),
             reply: (scale / 16).max(requests(1)),
             listing: share(64, 64),
             unread_replies: share(256, 16),

@@ -12,6 +12,7 @@
 //!
 //! The threads that write files only get a [`storage_context`].
 
+pub(crate) mod abandoned_sessions;
 pub mod applied_state;
 pub mod backup_state;
 pub mod clients;

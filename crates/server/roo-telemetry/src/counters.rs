@@ -225,6 +225,8 @@ counters! {
     limit large_reads,
     /// Watches refused because a connection's watches take their share of memoryLimitBytes, or a recursive one is too deep.
     limit watches,
+    /// New sessions refused because their address has left too many open without a connection.
+    limit abandoned_sessions,
     /// Connections closed because too much data was waiting for their thread.
     limit mailbox,
     /// Times that a large write had to wait for other large writes.

@@ -121,6 +121,8 @@ pub(crate) struct Connection {
     pub awaits_transaction: bool,
     /// Whether the handshake has resumed an existing session.
     pub is_resumed: bool,
+    /// The timeout of the session that would be left behind if the connection ended now.
+    pub open_session_timeout: Option<std::time::Duration>,
     /// The cached tenants of this connection; `None` until a limit is first checked.
     pub membership: Option<Box<Membership>>,
     /// `globalOutstandingLimit` is holding back some of `input`.
@@ -177,6 +179,7 @@ impl Connection {
             awaits_input_memory: false,
             awaits_transaction: false,
             is_resumed: false,
+            open_session_timeout: None,
             membership: None,
             is_held_by_global_limit: false,
             is_in_wait_queue: false,
@@ -216,7 +219,8 @@ impl Connection {
             .registration
             .as_ref()
             .map_or(0, |it| it.progress.memory() + it.bytes);
-        buffers
+        size_of::<Self>()
+            + buffers
             + stream_and_dialect
             + self.budget.bytes_in_flight
             + listing_bytes

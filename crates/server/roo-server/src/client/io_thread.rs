@@ -55,6 +55,7 @@ use crate::client::serving::RoundTally;
 use crate::client::shared_output::SharedBody;
 use crate::client::transport::Transport;
 use crate::shared::Shared;
+use crate::shared::abandoned_sessions;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, Outbox, OutboxItem};
 use crate::shared::recent_disconnects::DisconnectedClient;
@@ -407,6 +408,7 @@ impl Sockets {
                     ..
                 } => {
                     replies.add(conn, &[]);
+                    shared.clients.abandoned_sessions.lock().resume(session);
                     complete_handshake(io_shared, conn, slot, session, timeout_ms, now);
                 }
                 OutboxItem::Close { why, flush } => {
@@ -485,11 +487,7 @@ impl Sockets {
             generation: conn.generation,
         };
         shared.clients.connections.lock().remove(&key.conn().0);
-        shared.clients.recent_disconnects.add(DisconnectedClient {
-            session: conn.session,
-            address: conn.peer,
-            ids: Arc::clone(&conn.ids),
-        });
+        record_disconnect(shared, &conn, key);
         {
             let state = shared.state.read_any_time();
             let mut io_shared = shared.clients.io[self.index].shared.lock();
@@ -571,6 +569,10 @@ fn note_close(
 ) {
     tracing::debug!(peer = %conn.peer, session = %conn.session, ?why, "close");
     report_close(shared, conn, why, now);
+    if conn.session == NO_SESSION {
+        // The replica has refused the handshake.
+        conn.open_session_timeout = None;
+    }
     if matches!(why, CloseReason::NotServing | CloseReason::LeaseLapsed) {
         // The replica has abandoned the requests in flight, so their outcome is unknown.
         auditing.abandon(conn.in_flight.iter_mut());
@@ -661,4 +663,26 @@ fn complete_handshake(
         client.session = session;
     }
     io_shared.touch(slot, now);
+}
+
+/// Remembers a client whose connection has ended, and the session that it leaves behind.
+fn record_disconnect(shared: &Shared, conn: &Connection, key: ConnectionKey) {
+    shared.clients.recent_disconnects.add(DisconnectedClient {
+        session: conn.session,
+        address: conn.peer,
+        ids: Arc::clone(&conn.ids),
+    });
+    let key = match conn.session {
+        NO_SESSION if conn.is_resumed => return,
+        NO_SESSION => abandoned_sessions::Key::Connection(key.conn().0),
+        session => abandoned_sessions::Key::Session(session),
+    };
+    if let Some(timeout) = conn.open_session_timeout {
+        let expiry = shared.clock.now().after(timeout);
+        shared
+            .clients
+            .abandoned_sessions
+            .lock()
+            .add(key, conn.peer.ip(), expiry);
+    }
 }

@@ -56,6 +56,13 @@ pub(super) fn report_list(shared: &Shared, conn: &Connection, path: &str, now: T
     warn(&shared.clients.warnings.reads, conn, now, &text);
 }
 
+/// Reports an address that has abandoned too many sessions.
+pub(super) fn report_session(shared: &Shared, conn: &Connection, now: Time) {
+    Counters::inc(&shared.stats.counters.abandoned_sessions);
+    let text = "refused a new session: this address has left too many sessions open for memoryLimitBytes; clients should close their sessions";
+    warn(&shared.clients.warnings.sessions, conn, now, text);
+}
+
 /// Reports a connection that has too many watches.
 pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
     let text = "refused a watch: the client's watches exceed their share of memoryLimitBytes, or a recursive one is over 100 levels deep";

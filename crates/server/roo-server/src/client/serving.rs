@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
+use std::time::Duration;
 
 use bytes::Bytes;
 use roo_base::buffer_pool::BufferPool;
@@ -40,7 +41,7 @@ use crate::client::admission::{Admission, Delays};
 use crate::client::connection::{Connection, Pending, Phase};
 use crate::client::dialect::{Dialect, Selection};
 use crate::client::keeper::Translation;
-use crate::client::limit_warnings::{report_read, report_word};
+use crate::client::limit_warnings::{report_read, report_session, report_word};
 use crate::client::long_reads::ReadProgress;
 use crate::client::reply_cache::ReplyCache;
 use crate::client::transport::{self, Transport};
@@ -328,6 +329,14 @@ impl Round<'_> {
             conn.end();
             return;
         }
+        if !self.admit_session(conn, is_reconnect) {
+            return conn.end();
+        }
+        let timeout_ms = connect
+            .timeout_ms
+            .max(self.config.min_session_timeout_ms)
+            .min(self.config.max_session_timeout_ms);
+        conn.open_session_timeout = Some(Duration::from_millis(timeout_ms.unsigned_abs().into()));
         conn.phase = Phase::AwaitAnswer;
         conn.last_zxid = connect.last_zxid_seen;
         conn.is_resumed = is_reconnect;
@@ -350,6 +359,17 @@ impl Round<'_> {
         let conn = self.key(slot, conn).conn();
         self.events
             .push(Input::Event(Event::Connecting { conn, connect }));
+    }
+
+    /// Refuses a new session to an address that has abandoned too many.
+    fn admit_session(&self, conn: &Connection, is_reconnect: bool) -> bool {
+        let mut abandoned = self.shared.clients.abandoned_sessions.lock();
+        abandoned.prune(self.now, |id| self.state.sessions().contains_key(&id));
+        let is_admitted = is_reconnect || abandoned.admits(conn.peer.ip());
+        if !is_admitted {
+            report_session(self.shared, conn, self.now);
+        }
+        is_admitted
     }
 
     fn admit_handshake(&self, is_reconnect: bool) -> bool {
@@ -707,6 +727,7 @@ impl Round<'_> {
             })));
         if op == op_code::CLOSE_SESSION {
             conn.phase = Phase::AwaitAnswer;
+            conn.open_session_timeout = None;
         }
     }
 

@@ -16,6 +16,7 @@ use roo_telemetry::stats::ConnectionStats;
 
 use crate::security::acceptor::TlsAcceptor;
 use crate::security::login_throttle::LoginThrottle;
+use crate::shared::abandoned_sessions::AbandonedSessions;
 use crate::shared::event_filter::EventFilter;
 use crate::shared::io_handle::{IoHandle, IoShared, OutboxItem};
 use crate::shared::large_writes::LargeWrites;
@@ -27,6 +28,9 @@ use crate::shared::throttle::Throttle;
 /// replies.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The memory of a session without a connection.
+const SESSION_BYTES: usize = 256;
+
 #[derive(Debug)]
 pub struct Clients {
     pub io: Vec<Arc<IoHandle>>,
@@ -37,6 +41,7 @@ pub struct Clients {
     pub recent_disconnects: RecentDisconnects,
     /// The number of connections from each address.
     pub(crate) by_address: Mutex<HashMap<IpAddr, usize>>,
+    pub(crate) abandoned_sessions: Mutex<AbandonedSessions>,
     pub(crate) warnings: LimitWarnings,
     /// Limits the rate of session handshakes.
     pub(crate) throttle: Mutex<Throttle>,
@@ -77,6 +82,9 @@ impl Clients {
             connections: Mutex::default(),
             recent_disconnects: RecentDisconnects::default(),
             by_address: Mutex::default(),
+            abandoned_sessions: Mutex::new(AbandonedSessions::new(
+                config.memory.abandoned_sessions / SESSION_BYTES,
+            )),
             warnings: LimitWarnings::default(),
             throttle: Mutex::new(throttle),
             login_throttle: LoginThrottle::new(config.auth.throttles_logins),
@@ -174,6 +182,7 @@ pub struct LimitWarnings {
     pub(crate) reads: LogLimiter,
     pub(crate) watches: LogLimiter,
     pub(crate) outbox: LogLimiter,
+    pub(crate) sessions: LogLimiter,
     pub(crate) four_letter_words: LogLimiter,
     pub(crate) change_buffer: LogLimiter,
 }

@@ -174,3 +174,24 @@ fn a_burst_of_large_requests_waits_in_the_sockets() {
         }
     });
 }
+
+#[test]
+fn sessions_that_are_left_open_are_limited() {
+    let (_server, address) =
+        serve(|config| (config.memory.abandoned_sessions, config.io_threads) = (1024, 1));
+    for _ in 0..20 {
+        assert_eq!(
+            call(&mut session(address), op::CLOSE_SESSION, &[]),
+            code::OK
+        );
+    }
+    let first = session(address);
+    let mut request = wire::ConnectRequest::default();
+    assert!((0..50).any(|_| session(address).session == 0));
+    await_log("too many sessions open");
+    (request.session, request.password) = (first.session, first.password);
+    assert_eq!(
+        wire::Client::connect(address, &request).unwrap().session,
+        request.session
+    );
+}

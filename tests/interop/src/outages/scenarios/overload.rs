@@ -29,7 +29,7 @@ const SMALL: Scenario = Scenario {
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "large-acls",
-        description: "240 nodes get ACLs with 30,000 entries",
+        description: "up to 240 nodes get ACLs with 30,000 entries",
         script: large_acls,
         ..SMALL
     },
@@ -140,7 +140,8 @@ fn check_memory(trial: &mut Trial) -> Result<()> {
         server.kill()?;
         fs::remove_dir_all(copy)?;
     }
-    trial.require(peak <= CONTAINER_MB, "too much memory");
+    // Apache ZooKeeper has a larger heap here, and no reason to stay below the limit.
+    trial.require(!trial.is_ours() || peak <= CONTAINER_MB, "too much memory");
     trial.note(format!("a peak of {peak} MB"));
     Ok(())
 }
@@ -191,7 +192,10 @@ fn large_acls(trial: &mut Trial) -> Result<()> {
             &Vec::from_iter(ids.iter().map(|id| (1, "ip", id.as_str()))),
         )
     };
-    send_until_refused(&mut session, op::SET_ACL, (0..240).map(request));
+    // Apache ZooKeeper would need many minutes for all of them.
+    let began = Instant::now();
+    let numbers = (0..240).take_while(|_| began.elapsed() < Duration::from_secs(20));
+    send_until_refused(&mut session, op::SET_ACL, numbers.map(request));
     check_memory(trial)
 }
 
