@@ -145,7 +145,17 @@ fn load_for_member(
     };
     warn_if_world_readable(&path);
     let proven = match proven {
-        Some(text) => ProvenServers::parse(&String::from_utf8_lossy(&text)),
+        Some(text) => {
+            let proven = ProvenServers::parse(&String::from_utf8_lossy(&text));
+            if proven.all && !text.starts_with(b"all\n") {
+                tracing::warn!(
+                    "{} is damaged or from an older version, so all servers must have the shared \
+                     secret: give it to those that lack it",
+                    proven_path.display()
+                );
+            }
+            proven
+        }
         None => initial_proven_servers(disk.as_ref(), data_dir)?,
     };
     Ok(Some(SecretConfig {

@@ -191,24 +191,25 @@ pub struct ProvenServers {
 }
 
 impl ProvenServers {
-    /// Parses the text of a file; ignores invalid lines.
+    /// Parses the text of a file. Only an intact list of servers admits others without the secret.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let lines = || text.lines().map(str::trim);
-        Self {
-            all: lines().any(|line| line == "all"),
-            servers: lines()
-                .filter_map(|id| id.parse().ok().map(ServerId))
-                .collect(),
-        }
+        let ids = text.lines().filter_map(|id| id.parse().ok().map(ServerId));
+        let mut proven = Self {
+            all: false,
+            servers: ids.collect(),
+        };
+        proven.all = proven.to_text() != text;
+        proven
     }
 
-    /// Formats the state for the `roo.proven` file.
+    /// Formats the state for the `roo.proven` file, which ends with a checksum.
     #[must_use]
     pub fn to_text(&self) -> String {
         let all = self.all.then(|| "all\n".to_owned());
         let servers = self.servers.iter().map(|id| format!("{}\n", id.0));
-        all.into_iter().chain(servers).collect()
+        let lines: String = all.into_iter().chain(servers).collect();
+        format!("{lines}crc32 {:08x}\n", crc32fast::hash(lines.as_bytes()))
     }
 }
 

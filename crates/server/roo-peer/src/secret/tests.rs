@@ -114,7 +114,26 @@ fn the_list_of_proven_servers_round_trips() {
         servers: [ServerId(1), ServerId(-2)].into(),
     };
     assert_eq!(ProvenServers::parse(&proven.to_text()), proven);
-    assert_eq!(ProvenServers::parse(""), ProvenServers::default());
+}
+
+#[test]
+fn a_damaged_list_admits_nobody_without_the_secret() {
+    let rollout = ProvenServers {
+        all: false,
+        servers: [ServerId(1), ServerId(2)].into(),
+    };
+    let text = rollout.to_text();
+    assert_eq!(ProvenServers::parse(&text), rollout);
+    for at in 0..text.len() {
+        let mut flipped = text.clone().into_bytes();
+        flipped[at] ^= 1;
+        for damaged in [&flipped, &text.as_bytes()[..at], &vec![0; at]] {
+            assert!(
+                ProvenServers::parse(&String::from_utf8_lossy(damaged)).all,
+                "{damaged:?}"
+            );
+        }
+    }
 }
 
 #[tokio::test]

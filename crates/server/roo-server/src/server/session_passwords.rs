@@ -125,7 +125,8 @@ mod tests {
             small_file::replace(disk.as_ref(), &path, &[b'a'; 32]).unwrap();
             // A rollout, in which nobody has proved it yet.
             let path = config.data_dir.join(peer_secret::PROVEN_FILE);
-            small_file::replace(disk.as_ref(), &path, b"").unwrap();
+            let text = ProvenServers::default().to_text();
+            small_file::replace(disk.as_ref(), &path, text.as_bytes()).unwrap();
         }
         let mut trust = peer_secret::load(&disk, &config).unwrap();
         let passwords = SessionPasswords::load(&config, disk.as_ref(), trust.as_mut(), true)?;
