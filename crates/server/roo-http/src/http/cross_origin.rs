@@ -138,8 +138,12 @@ fn is_ip_or_local_name(name: &str) -> bool {
         .strip_prefix('[')
         .and_then(|name| name.strip_suffix(']'));
     let matches_name = |local: &str| name.eq_ignore_ascii_case(local);
-    // Reject 0.0.0.0: browsers connect to the local machine for it, but omit `Sec-Fetch-Site`.
-    let is_usable = |address: IpAddr| !address.to_canonical().is_unspecified();
+    // Browsers connect to the local machine for 0.0.0.0 and for an IPv4-mapped loopback address, but omit
+    // `Sec-Fetch-Site`.
+    let is_usable = |address: IpAddr| {
+        let target = address.to_canonical();
+        !target.is_unspecified() && target.is_loopback() == address.is_loopback()
+    };
     address.unwrap_or(name).parse().is_ok_and(is_usable)
         || matches_name("localhost")
         || matches_name(&uname().nodename().to_string_lossy())
@@ -186,6 +190,8 @@ mod tests {
             "127.0.0.1.example",
             "0.0.0.0:8080",
             "[::]:8080",
+            "[::ffff:127.0.0.1]:8080",
+            "[::ffff:7f00:1]",
             "",
         ] {
             assert!(has_foreign_host(&headers(&[("host", host)])), "{host}");
