@@ -58,7 +58,9 @@ impl Settings {
                 let value = self.text(key).unwrap_or_default();
                 !value.is_empty() && value != "none"
             });
-            if let Some(key) = set.next() {
+            let is_for_admin =
+                |key| config.admin.need_client_auth && key == "ssl.trustStore.location";
+            if let Some(key) = set.find(|key| !is_for_admin(*key)) {
                 self.warnings.push(format!(
                     "{key} has no effect, and clients connect without TLS: set secureClientPort"
                 ));
@@ -69,9 +71,32 @@ impl Settings {
                 self.warnings
                     .push(format!("reconfig can't open a TLS port: {error}"));
             }
+            self.certificates_for_admin_logins(config);
             return Ok(());
         }
         self.client_certificates(config)
+    }
+
+    /// Loads the clients' trust store although no client port uses TLS, because it also decides which
+    /// certificates are logins on the admin port.
+    fn certificates_for_admin_logins(&mut self, config: &mut ServerConfig) {
+        let mut settings = config.client_tls.tls_settings();
+        if let Some(admin) = &config.admin.certificates
+            && config.admin.need_client_auth
+            && config.client_tls.certificates.is_none()
+            && settings.trust_store.is_some()
+        {
+            settings.key_store = settings
+                .key_store
+                .or_else(|| admin.settings().key_store.clone());
+            match self.server_tls(PREFIX, settings) {
+                Ok(tls) => config.client_tls.certificates = Some(tls),
+                Err(error) => self.warnings.push(format!(
+                    "`Authorization: x509` won't work on the admin port: {PREFIX}{}: {error}",
+                    error.key
+                )),
+            }
+        }
     }
 
     fn client_certificates(&mut self, config: &mut ServerConfig) -> ConfigResult<()> {

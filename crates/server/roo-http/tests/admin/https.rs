@@ -4,6 +4,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use roo_config::ServerConfig;
+use roo_config::parse::Settings;
 use roo_server::testing::{FREE, Pki};
 use roo_testkit::http::exchange;
 use roo_testkit::wait::WAIT_TIMEOUT;
@@ -117,4 +118,37 @@ fn a_certificate_is_a_login_if_the_caller_asks_for_it() {
     let mut response = Vec::new();
     let answered = asked.and_then(|()| std::io::Read::read_to_end(&mut stranger, &mut response));
     assert!(answered.is_err() && response.is_empty(), "{response:?}");
+}
+
+#[test]
+fn a_backup_job_logs_in_with_its_certificate_although_clients_use_no_tls() {
+    let (pki, other) = (Pki::create(), Pki::create());
+    let ca = |pki: &Pki| pki.settings("server.pem").trust_store.unwrap().path;
+    let key = pki.settings("server.pem").key_store.unwrap().path;
+    for (clients, expected) in [(&pki, 200), (&other, 401)] {
+        let file = key.with_file_name("zoo.cfg");
+        let text = format!(
+            "dataDir=/unused\nclientPort=2181\nadmin.forceHttps=true\nadmin.needClientAuth=true\n\
+             ssl.quorum.keyStore.location={}\nssl.quorum.trustStore.location={}\n\
+             ssl.trustStore.location={}\n",
+            key.display(),
+            ca(&pki).display(),
+            ca(clients).display()
+        );
+        std::fs::write(&file, text).unwrap();
+        let mut settings = Settings::default();
+        settings.read_file(&file).unwrap();
+        let parsed = settings.config().unwrap();
+        let server = Server::start(|config| {
+            config.admin.force_https = true;
+            config.admin.certificates = parsed.admin.certificates;
+            config.client_tls = parsed.client_tls;
+        });
+        let stream = connect_tls(&pki, &server, Some("CN=backup"));
+        let target = "/commands/snapshot?streaming=false";
+        assert_eq!(
+            exchange(stream, "GET", target, "Authorization: x509\r\n", b"").status,
+            expected
+        );
+    }
 }

@@ -52,7 +52,10 @@ impl Sockets {
 
     /// Listens on `address`. If that fails, the previous listener stays open.
     fn open_port(&mut self, port: Port, address: SocketAddr) -> Result<(), String> {
-        if port == Port::Secure && self.shared.clients.tls.is_none() {
+        // Without a key store of their own, the certificates only check logins on the admin port.
+        let is_for_admin =
+            self.config.admin.need_client_auth && self.config.client_tls.ssl.key_store.is_none();
+        if port == Port::Secure && (self.shared.clients.tls.is_none() || is_for_admin) {
             return Err("there is no certificate; set ssl.keyStore.location and restart".into());
         }
         if let Some(open) = self.listeners.address(port)
