@@ -575,10 +575,23 @@ fn without_tilde(text: &str) -> String {
     }
 }
 
-/// The placeholder for the output of the command `source`. If the command contains `-D`, the output
-/// may be any flags; otherwise it's assumed to be a part of the surrounding word.
+/// Whether the command `source` prints a file that has `-D` flags.
+fn prints_flags(source: &str) -> bool {
+    let command = source.split('|').next().unwrap_or_default().trim();
+    let files = command
+        .split_once("cat ")
+        .map(|it| it.1)
+        .or_else(|| command.strip_prefix('<'));
+    split(files.unwrap_or_default()).any(|word| {
+        let file = Path::new(word);
+        file.is_file() && read(file).is_ok_and(|text| split(&text).any(|it| it.starts_with("-D")))
+    })
+}
+
+/// The placeholder for the output of the command `source`. If the command or its file contains `-D`, the
+/// output may be any flags; otherwise it's assumed to be a part of the surrounding word.
 fn unknown_output(source: &str) -> String {
-    if source.contains("-D") {
+    if source.contains("-D") || prints_flags(source) {
         return UNKNOWN_FLAGS.to_owned();
     }
     UNKNOWN.into()

@@ -297,6 +297,10 @@ impl Settings {
         };
         let values = std::mem::take(&mut self.values.set);
         let properties = std::mem::take(&mut self.java_properties);
+        if let Some((_, origin)) = flags.iter().find(|(word, _)| word.contains(UNKNOWN)) {
+            self.warnings.push(format!("{origin}: ignored a Java option that depends on a command; if the command prints -D \
+                 flags for ZooKeeper, they have no effect"));
+        }
         for (word, origin) in flags {
             self.java_flag(&word, origin);
         }

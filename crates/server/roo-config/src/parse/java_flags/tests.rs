@@ -191,6 +191,21 @@ JVMFLAGS+=" -Dzookeeper.log.file=$HOSTNAME.log -javaagent:$ZOOBINDIR/jmx.jar=707
 }
 
 #[test]
+fn a_file_within_an_option_must_not_contain_flags() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let script = format!("JVMFLAGS=-Xmx$(cat {} 2> /dev/null)", file.path().display());
+    for (text, starts) in [("1g", true), ("1g -Dzookeeper.enforceQuota=true", false)] {
+        std::fs::write(&file, text).unwrap();
+        let mut settings = beside("java.env", &script);
+        assert_eq!(settings.config().is_ok(), starts);
+        assert_eq!(
+            settings.warnings.concat().contains("ignored a Java option"),
+            starts
+        );
+    }
+}
+
+#[test]
 fn unknown_flags_stop_the_start() {
     for (script, expected) in [
         ("JVMFLAGS=$(cat flags)", "JVMFLAGS depends on a command"),
