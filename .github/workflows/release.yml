@@ -20,12 +20,26 @@ jobs:
   tag:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+        with:
+          toolchain: 1.95.0
       - if: github.event_name == 'push'
         run: cargo xtask check-tag "$GITHUB_REF_NAME"
+
+  advisories:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+        with:
+          toolchain: 1.95.0
+      - run: cargo install --locked cargo-deny@0.19.0
+      - run: cargo deny --all-features check advisories
 
   test:
     needs: tag
@@ -53,13 +67,13 @@ jobs:
       GIT_CONFIG_KEY_0: safe.directory
       GIT_CONFIG_VALUE_0: "*"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - if: ${{ !matrix.parts }}
-        uses: azure/setup-helm@v4
+        uses: azure/setup-helm@1a275c3b69536ee54be43f2070a358922e12c8d4 # v4.3.1
       - run: cargo xtask release --install-tools --check ${{ matrix.parts }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: files-${{ matrix.runner }}
           path: |
@@ -67,7 +81,7 @@ jobs:
             !target/release-files/SHA256SUMS
           if-no-files-found: error
       - if: ${{ !matrix.parts }}
-        uses: actions/upload-pages-artifact@v4
+        uses: actions/upload-pages-artifact@7b1f4a764d45c48632c6b24a0339c27f5614fb0b # v4.0.0
         with:
           path: target/book
 
@@ -76,12 +90,14 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+        with:
+          toolchain: 1.95.0
       - run: cargo xtask release --check archive packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: files-macos
           path: |
@@ -92,37 +108,66 @@ jobs:
   # If a step fails, run the job again: each step skips or replaces what it has published.
   publish:
     if: github.event_name == 'push'
-    needs: [test, linux, macos]
+    needs: [advisories, test, linux, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     environment: release
     permissions:
       contents: write
       packages: write
+      attestations: write
+      # For signatures and trusted publishing.
+      id-token: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@1.95.0
-      - uses: azure/setup-helm@v4
-      - uses: actions/download-artifact@v5
+      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+        with:
+          toolchain: 1.95.0
+      - uses: azure/setup-helm@1a275c3b69536ee54be43f2070a358922e12c8d4 # v4.3.1
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           pattern: files-*
           merge-multiple: true
           path: target/release-files
-      - uses: docker/login-action@v3
+      - uses: docker/login-action@c94ce9fb468520275223c153574b00df6fe4bcc9 # v3.7.0
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ github.token }}
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with:
+          subject-path: target/release-files/*
       - run: cargo xtask publish image
       - run: cargo xtask publish chart
+      - name: Look up the digests of the image and the chart
+        id: published
+        shell: bash
+        run: |
+          registry=${RELEASE_REGISTRY,,}
+          digest() { skopeo inspect --raw "docker://$registry/$1:${GITHUB_REF_NAME#v}" | sha256sum | cut -c-64; }
+          image=$(digest rookeeper)
+          chart=$(digest charts/rookeeper)
+          printf '%s\n' "registry=$registry" "image=sha256:$image" "chart=sha256:$chart" >>"$GITHUB_OUTPUT"
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with:
+          subject-name: ${{ steps.published.outputs.registry }}/rookeeper
+          subject-digest: ${{ steps.published.outputs.image }}
+          push-to-registry: true
+          create-storage-record: false
+      - uses: actions/attest-build-provenance@96278af6caaf10aea03fd8d33a09a777ca52d62f # v3.2.0
+        with:
+          subject-name: ${{ steps.published.outputs.registry }}/charts/rookeeper
+          subject-digest: ${{ steps.published.outputs.chart }}
+          push-to-registry: true
+          create-storage-record: false
+      - uses: rust-lang/crates-io-auth-action@c6f97d42243bad5fab37ca0427f495c86d5b1a18 # v1.0.5
+        id: crates
       - run: cargo xtask publish crates
         env:
-          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+          CARGO_REGISTRY_TOKEN: ${{ steps.crates.outputs.token }}
       - run: cargo xtask publish wheels
-        env:
-          TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
       - run: cargo xtask publish files
         env:
           GH_TOKEN: ${{ github.token }}
@@ -142,4 +187,4 @@ jobs:
       pages: write
       id-token: write
     steps:
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
