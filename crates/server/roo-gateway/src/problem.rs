@@ -47,6 +47,10 @@ fn truncate_middle(text: &str) -> String {
 }
 
 impl Problem {
+    /// The default `WWW-Authenticate` of a 401. With `Basic`, browsers would ask for a password, and then
+    /// send it with every request.
+    pub const CHALLENGE: HeaderValue = HeaderValue::from_static("RooKeeper realm=\"RooKeeper\"");
+
     /// An error with an HTTP status, a ZooKeeper error name such as `NO_NODE`, and a message.
     #[must_use]
     pub fn new(status: StatusCode, code: &'static str, error: &str) -> Self {
@@ -56,7 +60,8 @@ impl Problem {
             error: truncate_middle(error),
             outcome_unknown: false,
             failed_change: None,
-            header: None,
+            header: (status == StatusCode::UNAUTHORIZED)
+                .then(|| Box::new((WWW_AUTHENTICATE, Self::CHALLENGE))),
         }
     }
 

@@ -7,10 +7,11 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER};
+use hyper::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
 use roo_base::caller::Denied;
+use roo_gateway::Problem;
 use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
 use roo_server::access::{Principal, Refusal};
@@ -111,7 +112,14 @@ impl CommandError {
         fields.extend(self.reason.map(|reason| ("reason", reason)));
         fields.push(("command", command.name().into()));
         let response = respond(self.status, JSON, json::text(&Pairs(fields)));
-        (self.retry_after_s.map(|it| [(RETRY_AFTER, it)]), response).into_response()
+        let challenge = (self.status == StatusCode::UNAUTHORIZED)
+            .then_some([(WWW_AUTHENTICATE, Problem::CHALLENGE)]);
+        (
+            self.retry_after_s.map(|it| [(RETRY_AFTER, it)]),
+            challenge,
+            response,
+        )
+            .into_response()
     }
 }
 

@@ -33,6 +33,7 @@ fn a_login_is_required() {
     let login = |header: &str| server.request("GET", SNAPSHOT, header);
     let missing = "Auth info is missing for the command";
     assert_eq!(refusal(&login(""), "Authorization"), (401, missing.into()));
+    assert!(login("").header("www-authenticate").is_some());
     let refused = (401, "Not authenticated".to_owned());
     for wrong in [
         "nosuch ann:secret",

@@ -254,8 +254,7 @@ impl ConsoleSessions {
     }
 }
 
-/// The error response for a failed login. It has no `WWW-Authenticate` header, which would make the
-/// browser open its own password dialog.
+/// The error response for a failed login.
 fn login_problem(denied: Denied) -> Problem {
     match denied {
         Denied::WrongCredentials => {
