@@ -10,6 +10,7 @@ pub(crate) mod program;
 pub(crate) mod requests;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -53,6 +54,11 @@ pub(crate) struct CostArgs {
     /// Run only this program, as printed with a finding
     #[arg(long, value_name = "JSON")]
     replay: Option<String>,
+    /// For `outages --hostile`: send it to this running server, below the node `--top`
+    #[arg(long, hide = true, requires = "replay")]
+    against: Option<SocketAddr>,
+    #[arg(long, hide = true, default_value = "/t")]
+    top: String,
 }
 
 /// What one step has cost the server.
@@ -85,6 +91,20 @@ impl Cost {
 
 /// Searches, and fails if any program has cost too much.
 pub(crate) fn run(args: &CostArgs) -> Result<()> {
+    if let (Some(clients), Some(text)) = (args.against, &args.replay) {
+        let target = Target {
+            clients,
+            http: (clients.ip(), 8080).into(),
+            yields_cpu: true,
+        };
+        return client::run(
+            &serde_json::from_str(text)?,
+            target,
+            &args.top,
+            Duration::from_secs(2),
+            drop,
+        );
+    }
     let dir = root().join(format!("target/interop/cost-{}", std::process::id()));
     let findings = match &args.replay {
         Some(text) => {
@@ -168,6 +188,7 @@ fn measure(program: &Program, dir: &Path) -> Result<Vec<Cost>> {
     let target = Target {
         clients,
         http: (clients.ip(), port).into(),
+        yields_cpu: false,
     };
     let cpu_ms = || cpu_time(pid).map_or(0, |it| u64::try_from(it.as_millis()).unwrap_or(0));
     let mut bystander = Session::open(clients)?;

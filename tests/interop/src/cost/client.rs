@@ -27,6 +27,9 @@ const MARKER: i32 = 2;
 pub(crate) struct Target {
     pub(crate) clients: SocketAddr,
     pub(crate) http: SocketAddr,
+    /// Whether floods get a low priority, so that they don't starve the servers. They then hold the
+    /// allocator's locks for long, so their process must not measure anything.
+    pub(crate) yields_cpu: bool,
 }
 
 /// A connection whose output another thread discards.
@@ -222,8 +225,7 @@ fn flood_new_connection(
     requests: &mut Requests<'_>,
     deadline: Instant,
 ) -> Result<usize> {
-    // Real clients have machines of their own. Dozens of busy threads would starve the servers here.
-    if cfg!(target_os = "linux") {
+    if target.yields_cpu && cfg!(target_os = "linux") {
         rustix::process::nice(19)?;
     }
     let (api, reads) = (requests.step.api, requests.step.reads_replies);

@@ -15,7 +15,7 @@ use roo_testkit::wire::{self, Decoder, Encoder, op};
 
 use super::Scenario;
 use super::clients::BUSY;
-use crate::cost::client::{self, Pipe, Target, set_quota};
+use crate::cost::client::{Pipe, set_quota};
 use crate::cost::program::Program;
 use crate::cost::requests::OWNER;
 use crate::cost::{CONTAINER_MB, SMALL_MEMORY};
@@ -332,16 +332,11 @@ fn run_hostile(trial: &mut Trial) -> Result<()> {
             Program::random(&mut random),
             trial.address(random.pick(&[1, 2, 3])),
         );
-        let target = Target {
-            clients,
-            http: (clients.ip(), 8080).into(),
-        };
-        client::run(
-            &program,
-            target,
-            &format!("/t{count}"),
-            Duration::from_secs(2),
-            drop,
+        // In this process, its busy threads would delay the other clients.
+        output_of(
+            Command::new(std::env::current_exe()?)
+                .args(["cost", "--replay", &program.text()])
+                .args([format!("--against={clients}"), format!("--top=/t{count}")]),
         )?;
         writeln!(
             log,
