@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use roo_base::memory::Memory;
 use roo_state::watch::WatcherId;
 use roo_telemetry::counters::Counters;
 
@@ -51,6 +52,14 @@ fn choose(usages: &[Usage]) -> Option<usize> {
         .map(|(index, _)| index)
 }
 
+/// What one of `threads` must free if its connections use `bytes`. Making up for the other threads would
+/// cost it its innocent clients, too.
+fn own_excess(memory: &Memory, bytes: usize, threads: usize) -> usize {
+    memory
+        .excess_bytes()
+        .min(bytes.saturating_sub(memory.budget.connections / threads))
+}
+
 impl Sockets {
     /// Reports the memory usage of this thread's connections if it has changed significantly. If the
     /// server's total is too high, and this thread has more than its part, closes connections.
@@ -64,8 +73,8 @@ impl Sockets {
                 threads.iter().for_each(|it| it.notify());
             }
         }
-        let excess = memory.excess_bytes();
-        if excess > 0 && bytes > memory.budget.connections / threads.len() {
+        let excess = own_excess(memory, bytes, threads.len());
+        if excess > 0 {
             self.close_connections(excess);
         }
     }
@@ -127,6 +136,16 @@ mod tests {
             bytes,
         };
         choose(&Vec::from_iter(connections.iter().map(usage)))
+    }
+
+    #[test]
+    fn a_thread_keeps_its_part_however_much_the_others_use() {
+        let memory = Memory::new(roo_base::memory::MemoryBudget::new(256 << 20, 0));
+        memory.update_connection_bytes(0, 100 << 20);
+        assert_eq!(
+            [20, 30, 100].map(|mib| own_excess(&memory, mib << 20, 2) >> 20),
+            [0, 6, 52]
+        );
     }
 
     #[test]
