@@ -39,6 +39,11 @@ const SESSION_END_FACTOR: u64 = 3;
 
 const STEP_TIME: Duration = Duration::from_millis(700);
 
+/// A program runs again with this much time if memory has grown by [`NOTABLE_GROWTH_MB`], and by twice as
+/// much as ever before with that operation and API. That shows whether the growth ends.
+const LONG_STEP_TIME: Duration = Duration::from_secs(12);
+const NOTABLE_GROWTH_MB: u64 = 5;
+
 /// Steps count as at least this long, or the noise of a tiny one would win.
 const MIN_STEP_BYTES: u64 = 100_000;
 
@@ -108,7 +113,7 @@ pub(crate) fn run(args: &CostArgs) -> Result<()> {
     let dir = root().join(format!("target/interop/cost-{}", std::process::id()));
     let findings = match &args.replay {
         Some(text) => {
-            let costs = measure(&serde_json::from_str(text)?, &dir)?;
+            let costs = measure(&serde_json::from_str(text)?, &dir, LONG_STEP_TIME)?;
             costs
                 .iter()
                 .inspect(|it| println!("{it:?}"))
@@ -128,6 +133,7 @@ fn search(args: &CostArgs, dir: &Path) -> Result<usize> {
     let mut random = Random::new(seed);
     let mut best: BTreeMap<_, (u64, Program)> = BTreeMap::new();
     let (mut runs, mut findings, mut peak_mb, mut wait_ms) = (0, 0, 0, 0);
+    let (mut extremes, mut growths) = (Program::extremes(), BTreeMap::new());
     while began.elapsed().as_secs() < args.seconds {
         // Of a few candidates, the best by one score becomes the parent.
         let index = random.below(4);
@@ -139,12 +145,28 @@ fn search(args: &CostArgs, dir: &Path) -> Result<usize> {
         let parent = (0..3)
             .filter_map(|_| elite.get(random.below(elite.len())))
             .max_by_key(|it| it.0);
-        let program = match parent.filter(|_| !random.one_in(3)) {
-            Some((_, parent)) => parent.clone().mutated(&mut random),
-            None => Program::random(&mut random),
-        };
+        let program =
+            extremes
+                .next()
+                .unwrap_or_else(|| match parent.filter(|_| !random.one_in(3)) {
+                    Some((_, parent)) => parent.clone().mutated(&mut random),
+                    None => Program::random(&mut random),
+                });
         runs += 1;
-        for (number, cost) in measure(&program, dir)?.into_iter().enumerate() {
+        let mut costs = measure(&program, dir, STEP_TIME)?;
+        let mut has_grown = false;
+        for (step, cost) in program.steps.iter().zip(&costs) {
+            let threshold = growths
+                .entry((step.op, step.api))
+                .or_insert(NOTABLE_GROWTH_MB);
+            if cost.growth_mb >= *threshold {
+                (*threshold, has_grown) = (2 * cost.growth_mb, true);
+            }
+        }
+        if has_grown && !costs.iter().any(Cost::is_excessive) {
+            costs = measure(&program, dir, LONG_STEP_TIME)?;
+        }
+        for (number, cost) in costs.into_iter().enumerate() {
             let kind = program.steps.get(number).map(|it| (it.op, it.api));
             (peak_mb, wait_ms) = (peak_mb.max(cost.peak_mb), wait_ms.max(cost.wait_ms));
             if cost.is_excessive() {
@@ -172,7 +194,7 @@ fn search(args: &CostArgs, dir: &Path) -> Result<usize> {
 }
 
 /// Runs a program on a new server. Returns the cost of each step, and then that of the session's end.
-fn measure(program: &Program, dir: &Path) -> Result<Vec<Cost>> {
+fn measure(program: &Program, dir: &Path, step_time: Duration) -> Result<Vec<Cost>> {
     empty_dir(dir)?;
     let port = free_port()?;
     let admin = format!("admin.serverPort={port}");
@@ -207,7 +229,7 @@ fn measure(program: &Program, dir: &Path) -> Result<Vec<Cost>> {
                 pause(Duration::from_millis(10));
             }
         });
-        let result = client::run(program, target, "/t", STEP_TIME, |sent_bytes| {
+        let result = client::run(program, target, "/t", step_time, |sent_bytes| {
             let (cpu, peak_mb) = (
                 cpu_ms(),
                 status_of(pid).map_or(0, |it| it.peak_resident_bytes / 1_000_000),

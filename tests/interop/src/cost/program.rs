@@ -139,6 +139,59 @@ impl Program {
         program
     }
 
+    /// Where a search begins: each operation on protected nodes, with one kind of size at its maximum.
+    pub(crate) fn extremes() -> impl Iterator<Item = Self> {
+        let creates = Step {
+            op: Op::Create,
+            api: Api::Native,
+            requests: 256,
+            batch: 1,
+            connections: 1,
+            data_bytes: 0,
+            acl_entries: 7,
+            acls: 1,
+            has_auth_entry: false,
+            reads_replies: true,
+        };
+        let extremes = [
+            (
+                0,
+                Step {
+                    acl_entries: 30_720,
+                    acls: 1 << 16,
+                    ..creates
+                },
+            ),
+            (
+                1000,
+                Step {
+                    batch: 60_000,
+                    requests: 2,
+                    ..creates
+                },
+            ),
+            (
+                0,
+                Step {
+                    data_bytes: 1_000_000,
+                    connections: 48,
+                    ..creates
+                },
+            ),
+        ];
+        extremes.into_iter().flat_map(move |(identities, step)| {
+            OPS.map(|op| Self {
+                identities,
+                name_bytes: 0,
+                parent_bytes: 0,
+                is_ephemeral: false,
+                has_quota: false,
+                watchers: 0,
+                steps: vec![creates, Step { op, ..step }],
+            })
+        })
+    }
+
     fn begin_with_creates(&mut self) {
         let first = &mut self.steps[0];
         (first.op, first.api, first.connections, first.reads_replies) =
