@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use roo_base::limits;
 use roo_proto::frame::{self, FrameStatus};
+use roo_proto::ids::Time;
 use roo_proto::op_code;
 use roo_proto::request::RequestHeader;
 use roo_replica::lease::Lease;
@@ -15,12 +16,32 @@ use roo_telemetry::counters::Counters;
 use crate::client::connection::{Connection, Phase};
 use crate::client::fair_share;
 use crate::client::serving::Round;
+use crate::client::work_budget::REFUSED_READ_WORK;
 
 /// How long a large packet waits in its socket. It's then read anyway, because the connections that have
 /// the memory may never finish theirs. If one of them only waits for a slow disk, the wait begins again.
 const MAX_INPUT_WAIT: Duration = Duration::from_secs(2);
 
+/// A read that takes this long is followed by a pause, of at most [`MAX_PAUSE_MS`].
+const LONG_READ_MS: u64 = 10;
+const MAX_PAUSE_MS: u64 = 500;
+
 impl Round<'_> {
+    /// After a long read, which can't be divided because it's atomic, pauses the expensive work of all
+    /// threads for as long. Otherwise the replica would wait for such a read each time that it locks the
+    /// state, and fall behind until its lease lapses.
+    pub(super) fn pause_after_long_read(&mut self, began: Time) {
+        let now = self.shared.clock.now();
+        let ms = now.millis_since(began);
+        if ms >= LONG_READ_MS {
+            self.work += REFUSED_READ_WORK;
+            self.shared
+                .clients
+                .full_turns_paused_until
+                .fetch_max(now.0 + ms.min(MAX_PAUSE_MS), Ordering::Relaxed);
+        }
+    }
+
     /// Checks that the server's lease from the leader allows serving the connection's input.
     /// Returns the lease if it's too old.
     pub(super) fn check_lease(&self, conn: &mut Connection) -> Option<Lease> {

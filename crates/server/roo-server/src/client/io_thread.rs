@@ -270,6 +270,15 @@ impl Sockets {
         self.advance_wait_queue(now);
         self.resume_delayed(now);
         self.scheduler.begin_round(now);
+        if now.0
+            < self
+                .shared
+                .clients
+                .full_turns_paused_until
+                .load(Ordering::Relaxed)
+        {
+            self.scheduler.pause_full_turns();
+        }
         self.read_sockets(now);
         self.serve(now);
         self.expire_sessionless();
@@ -285,6 +294,9 @@ impl Sockets {
         let busy = can_admit || !self.scheduler.is_idle() || is_notified;
         let timeout = if busy {
             Duration::ZERO
+        } else if self.scheduler.has_deferred() {
+            // Full turns are paused.
+            Duration::from_millis(2)
         } else if self.drain.is_some() {
             draining::INTERVAL
         } else if let Some(at) = self.accept_at {

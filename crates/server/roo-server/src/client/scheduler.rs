@@ -38,6 +38,8 @@ pub(crate) struct Scheduler {
     /// Whether this round uses `by_age`. Rounds alternate between `by_usage`, which favours clients
     /// that cause little work, and `by_age`, which prevents starvation.
     serves_oldest: bool,
+    /// Whether this round has no slice.
+    is_paused: bool,
     /// The connections of this round.
     round: Vec<usize>,
     /// The work that is left of this round's slice.
@@ -115,13 +117,13 @@ impl Scheduler {
         self.state(slot).usage = 0;
     }
 
-    /// Whether no connection waits for a turn.
+    /// Whether no connection can get a turn now.
     #[must_use]
     pub(crate) fn is_idle(&self) -> bool {
         self.round.is_empty()
             && self.woken.is_empty()
             && self.handshakes.is_empty()
-            && !self.has_deferred()
+            && (self.is_paused || !self.has_deferred())
     }
 
     /// Whether a connection waits for a full turn.
@@ -140,6 +142,7 @@ impl Scheduler {
     pub(crate) fn begin_round(&mut self, now: Time) {
         self.epoch = self.epoch.max(now.0 / USAGE_HALF_LIFE_MS);
         self.slice = SLICE_WORK;
+        self.is_paused = false;
         self.serves_oldest = !self.serves_oldest;
         self.admit(limits::ROUND_CONNECTIONS);
         for _ in 0..HANDSHAKES_PER_ROUND {
@@ -148,6 +151,12 @@ impl Scheduler {
                 self.add_to_round(slot);
             }
         }
+    }
+
+    /// Allows only light turns in the round that has just begun. The order of full turns stays as it is.
+    pub(crate) const fn pause_full_turns(&mut self) {
+        (self.slice, self.is_paused) = (0, true);
+        self.serves_oldest = !self.serves_oldest;
     }
 
     /// Adds woken connections to the round until it has `max`.
@@ -253,6 +262,20 @@ mod tests {
             round(&mut scheduler, 0),
             [900, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
         );
+    }
+
+    #[test]
+    fn a_pause_allows_only_light_turns_and_keeps_the_order() {
+        let mut scheduler = storm();
+        scheduler.defer(2000);
+        scheduler.wake(0);
+        scheduler.begin_round(Time(0));
+        scheduler.pause_full_turns();
+        assert_eq!(scheduler.next_full_turn(), None);
+        assert_eq!(scheduler.end_round(), [0]);
+        assert!(scheduler.is_idle());
+        assert_eq!(round(&mut scheduler, 1)[0], 1);
+        assert_eq!(round(&mut scheduler, 1)[0], 2000);
     }
 
     #[test]

@@ -593,8 +593,13 @@ impl Round<'_> {
                     ids: &ids,
                     watcher: WatcherId(slot),
                 };
+                let may_be_long = op == op_code::MULTI_READ || op_code::is_keeper_extension(op);
+                let began = may_be_long.then(|| self.shared.clock.now());
                 let watches = &mut self.io.watches;
                 let code = read::serve(self.state, watches, reader, xid, &request, out);
+                if let Some(began) = began {
+                    self.pause_after_long_read(began);
+                }
                 match (code, &request) {
                     (ErrorCode::OK, _) => {}
                     (ErrorCode::NO_NODE, Request::GetData { path, .. }) => {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -53,6 +53,8 @@ pub struct Clients {
     pub(crate) large_bytes: AtomicUsize,
     /// Connections that wait because of the limit on outstanding requests.
     pub(crate) held_connections: AtomicUsize,
+    /// The [`Time`] before which no I/O thread does expensive work, after a long read.
+    pub(crate) full_turns_paused_until: AtomicU64,
     pub(crate) large_writes: Arc<LargeWrites>,
     /// The large packets that are being received, or wait for their turn in `large_writes`.
     pub(crate) large_packets: Arc<LargeWrites>,
@@ -91,6 +93,7 @@ impl Clients {
             outstanding: AtomicUsize::new(0),
             large_bytes: AtomicUsize::new(0),
             held_connections: AtomicUsize::new(0),
+            full_turns_paused_until: AtomicU64::new(0),
             event_filter: Mutex::default(),
             large_packets: LargeWrites::with_fixed_window(config.memory.connections / 4),
             large_writes: LargeWrites::new(config.memory.large_writes),

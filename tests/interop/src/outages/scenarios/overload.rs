@@ -77,6 +77,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..SMALL
     },
     Scenario {
+        name: "long-reads",
+        description: "48 connections send multiReads that list 10,000 children 1,000 times",
+        script: long_reads,
+        is_in_apache: false,
+        ..SMALL
+    },
+    Scenario {
         name: "restored-watches",
         description: "a new session restores 20,000 watches where 100 are allowed",
         script: restored_watches,
@@ -271,6 +278,25 @@ fn set_concurrently(
             .all(|it| matches!(it.join(), Ok(Ok(codes)) if codes == vec![0; sets.len()]))
     });
     trial.require(all_succeed, "large writes fail");
+    check_memory(trial)
+}
+
+fn long_reads(trial: &mut Trial) -> Result<()> {
+    let (mut session, began) = (begin(trial, "/r")?, Instant::now());
+    send_until_refused(&mut session, op::MULTI, creates("/r", 10_000, 0));
+    let read = wire::multi(&vec![(op::GET_CHILDREN, wire::read("/r")); 1000]);
+    let address = trial.address(1);
+    thread::scope(|scope| {
+        for _ in 0..48 {
+            scope.spawn(|| -> Result<()> {
+                let mut session = Session::open(address)?;
+                while began.elapsed() < Duration::from_secs(10) {
+                    session.call(roo_proto::op_code::MULTI_READ, &read)?;
+                }
+                Ok(())
+            });
+        }
+    });
     check_memory(trial)
 }
 
