@@ -34,9 +34,13 @@ async fn lead(session: u32) -> Result<()> {
 async fn work(client: &Client, session: u32) -> Result<()> {
     println!("working in session {session}");
     if session == 1 {
-        let operator = roo_examples::connect().await?;
         let id = client.session_id().to_string();
-        operator.admin("session_kill", &[("session", &id)]).await?;
+        let operator = std::process::Command::new("roo")
+            .args(["session", "kill", &id])
+            .output();
+        if !operator.is_ok_and(|it| it.status.success()) {
+            println!("now end the session: roo session kill {id}");
+        }
         std::future::pending().await
     }
     Ok(())

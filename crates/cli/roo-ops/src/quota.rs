@@ -166,7 +166,7 @@ pub fn run(arguments: QuotaArguments, global_options: &ConnectArguments) -> Resu
 /// Prints a warning if the server doesn't enforce quotas. The query needs admin rights; without
 /// them, nothing is printed.
 async fn warn_if_not_enforced(client: &Client) {
-    let answer = client.admin("tenant_list", &[]).await;
+    let answer = crate::administration::link::send(client, "tenant_list", &[]).await;
     let tenants = answer.ok().map(|answer| serde_json::from_str(&answer.json));
     if let Some(Ok(Tenants {
         enforces_quotas: false,

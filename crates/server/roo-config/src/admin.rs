@@ -50,10 +50,6 @@ settings! {
         /// for all. It refuses unknown names, which a web site could use to reach it through a
         /// browser.
         "admin.allowedHosts" => allowed_hosts: Vec<String> = Vec::new(), list, "none";
-        /// Lets programs that run as the server's own user on its machine use all commands for the
-        /// server, on the client port and the admin port, whatever the ACLs say. Turn this off if a
-        /// proxy for one of these ports runs as this user.
-        "admin.trustServerUser" => trusts_server_user: bool = true, flag;
         /// Path before the names of commands.
         "admin.commandURL" => command_url: String = "/commands".into(), url, "/commands";
         /// Time in ms after which the admin server closes an idle connection, or one whose client

@@ -207,10 +207,9 @@ settings! {
         /// allows all.
         "4lw.commands.whitelist".reloading() => four_letter_words: Vec<String> =
             vec!["srvr".into(), "peer".into()], list, "peer";
-        /// Answers commands such as `roo client list` on the client ports. The user who runs the
-        /// server may always use them on its machine. Other clients need permission to change every
-        /// node, and must be on that machine or have logged in as a superuser, with SASL or with a
-        /// certificate.
+        /// Answers commands such as `roo client list` on the client ports. They need the
+        /// file `roo.token` in `dataDir`, a superuser, or a login with SASL or a certificate that may
+        /// change every node.
         "adminRequests" => admin_requests: bool = true, flag;
         /// Offers ClickHouse the extensions of ClickHouse Keeper. Other clients see none of them.
         "keeperExtensions".reloading() => keeper_extensions: bool = true, flag;

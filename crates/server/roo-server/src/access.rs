@@ -2,19 +2,19 @@
 //!
 //! A port collects what it knows about a caller in a [`Principal`], with identities from [`login`]
 //! and from `TlsAcceptor`. The functions here make all decisions, except those about single nodes,
-//! which `roo_state::access` makes for the same identities. [`crate::security`] checks credentials,
-//! and [`server_user`] recognises the user who runs the server. ADR 0035 has the reasons.
+//! which `roo_state::access` makes for the same identities. [`crate::security`] checks credentials.
+//! ADR 0035 has the reasons.
 //!
 //! Other servers aren't principals: `roo-peer` admits members, and these may do everything.
 
 pub mod login;
-pub mod server_user;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use roo_config::ServerConfig;
 use roo_config::auth::{SASL, X509};
+use roo_credentials::admin_token::TOKEN_FILE;
 use roo_proto::acl::{Id, PERM_ADMIN, PERM_CREATE, PERM_DELETE, PERM_READ, PERM_WRITE};
 use roo_proto::ids::SessionId;
 use roo_proto::op_code;
@@ -39,8 +39,8 @@ pub struct Principal {
     pub location: Location,
     /// Whether the caller uses TLS.
     pub is_secure: bool,
-    /// Whether the calling process runs as the same operating system user as the server.
-    pub is_server_user: bool,
+    /// Whether the caller has proved that it can read the server's admin token.
+    pub has_token: bool,
     /// Its identities, including that of its address.
     pub ids: Arc<[Id]>,
 }
@@ -54,7 +54,7 @@ pub enum Port {
     Admin,
 }
 
-/// Where a caller is.
+/// Where a caller is. This only ever restricts it, because a proxy makes any caller look local.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Location {
     /// On this machine.
@@ -74,7 +74,7 @@ pub enum Right {
     SeeAll,
     /// All permissions on every node.
     ChangeAll,
-    /// More than any ACL can grant: the caller must be a superuser, or the server's own user.
+    /// More than any ACL can grant: the caller must be a superuser, or have the admin token.
     Superuser,
 }
 
@@ -92,8 +92,7 @@ pub enum Refusal {
     )]
     CertificateRequired,
     #[error(
-        "this port may be reachable from other hosts: log in as a superuser, as a user of the \
-         JAAS file, or with a client certificate"
+        "this needs a login: as a superuser, as a user of the JAAS file, or with a client certificate"
     )]
     Untrusted,
     #[error(
@@ -161,6 +160,17 @@ impl Principal {
         })
     }
 
+    /// Records that the caller has the admin token. Its identity is for the audit log; no ACL can name it.
+    pub fn add_token(&mut self) {
+        self.has_token = true;
+        self.ids = self
+            .ids
+            .iter()
+            .cloned()
+            .chain([Id::new("token", TOKEN_FILE)])
+            .collect();
+    }
+
     /// Whether the caller may read a node and list its children.
     #[must_use]
     pub fn may_read(&self, state: &State, node: NodeId) -> bool {
@@ -183,15 +193,15 @@ impl Principal {
 
 /// Whether a client with the identities `ids` may send operation `op` on the client port. If not,
 /// its connection is closed.
-pub fn is_request_allowed(
-    config: &ServerConfig,
-    ids: &[Id],
-    op: i32,
-    is_server_user: impl FnOnce() -> bool,
-) -> bool {
+#[must_use]
+pub fn is_request_allowed(config: &ServerConfig, ids: &[Id], op: i32, has_token: bool) -> bool {
     // `roo backup save` sends a sync request before its admin command.
-    let is_for_commands = matches!(op, op_code::ADMIN | op_code::SYNC);
-    config.auth.accepts(ids) || op == op_code::PING || (is_for_commands && is_server_user())
+    config.auth.accepts(ids)
+        || (has_token
+            && matches!(
+                op,
+                op_code::ADMIN | op_code::SYNC | op_code::PING | op_code::CLOSE_SESSION
+            ))
 }
 
 /// Checks that the API (`/v1` and gRPC) is enabled. Its callers get ordinary sessions, whose
@@ -256,21 +266,17 @@ pub fn check_command(
     principal: &Principal,
     right: Right,
 ) -> Result<(), Refusal> {
-    if principal.is_server_user {
-        // The server's user can read and replace the data files, so ACLs hide nothing from it. Over
-        // HTTP, it must still present credentials that the client port would accept.
-        return match principal.port {
-            Port::Client => Ok(()),
-            Port::Admin => check_credentials(config, principal),
-        };
+    if principal.has_token {
+        // Whoever can read the token can read the data files, too.
+        return Ok(());
     }
     if right == Right::Superuser && !principal.has_scheme(SUPER) {
         return Err(Refusal::SuperuserRequired);
     }
     // Compat: C-240 Apache accepts `ip` and `digest` logins for these commands from anywhere.
     check_nodes(config, principal)?;
-    // ACLs alone can't keep remote callers out: many trees give everybody all permissions.
-    if principal.location != Location::Local && !principal.has_issued_identity() {
+    // ACLs alone can't keep strangers out: many trees give everybody all permissions.
+    if !principal.has_issued_identity() && !is_open_for_commands(config, principal) {
         return Err(Refusal::Untrusted);
     }
     let (ids, root) = (&principal.ids, state.tree.acl_id(ROOT));
@@ -287,6 +293,19 @@ pub fn check_command(
     may_access_other_nodes
         .then_some(())
         .ok_or(Refusal::NodesProtected)
+}
+
+/// Whether commands need no login: on a server for tests, and on the quick start's admin port.
+fn is_open_for_commands(config: &ServerConfig, principal: &Principal) -> bool {
+    match principal.port {
+        Port::Client => config.is_temporary,
+        Port::Admin => is_on_local_admin_port(config, principal),
+    }
+}
+
+/// Whether the admin port only listens on loopback, and no proxy has named a remote caller.
+fn is_on_local_admin_port(config: &ServerConfig, principal: &Principal) -> bool {
+    config.admin.address.is_some_and(is_loopback) && principal.location == Location::Local
 }
 
 /// Checks that a caller has the login and the certificate that clients need. A superuser needs
@@ -309,7 +328,7 @@ fn check_credentials(config: &ServerConfig, principal: &Principal) -> Result<(),
 
 /// Whether all client ports that the caller can reach require a certificate.
 fn needs_certificate(config: &ServerConfig, principal: &Principal) -> bool {
-    let is_reachable = |plain| !is_loopback(plain) || principal.location == Location::Local;
+    let is_reachable = |plain| !is_loopback(plain) || is_on_local_admin_port(config, principal);
     let tls = config.client_tls.certificates.as_ref();
     tls.is_some_and(|tls| tls.settings().client_auth == ClientAuth::Need)
         && !config.client_address.is_some_and(is_reachable)
@@ -322,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_from_other_machines_are_not_trusted_whatever_password_they_invent() {
+    fn strangers_are_not_trusted_whatever_their_address_and_the_password_that_they_invent() {
         let mut config = ServerConfig::default();
         config.admin.api = Some(true);
         let state = State::new(Rules::default(), 0);
@@ -333,7 +352,7 @@ mod tests {
                     address: ([10, 0, 0, 1], 1).into(),
                     location,
                     is_secure: false,
-                    is_server_user: false,
+                    has_token: false,
                     ids: [Id::new("ip", "10.0.0.1"), Id::new(scheme, name)].into(),
                 };
                 check_command(&config, &state, &principal, Right::ChangeAll)
@@ -341,7 +360,7 @@ mod tests {
             for (scheme, name) in [("digest", "super:hash"), ("sasl", ""), ("ip", "127.0.0.1")] {
                 let remote = check(Location::Remote, scheme, name);
                 assert_eq!(remote, Err(Refusal::Untrusted), "{scheme}:{name}");
-                assert_eq!(check(Location::Local, scheme, name), Ok(()));
+                assert_eq!(check(Location::Local, scheme, name), remote);
             }
             for (scheme, name) in [("super", ""), ("sasl", "ann"), ("x509", "CN=ann")] {
                 assert_eq!(check(Location::Remote, scheme, name), Ok(()), "{scheme}");

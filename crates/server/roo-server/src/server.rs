@@ -203,6 +203,7 @@ impl BoundServer {
         let config = Arc::new(config);
         let shared = Arc::new(Shared {
             config: Arc::new(Mutex::new(Arc::clone(&config))),
+            admin_token: data::create_admin_token(&config, disk.as_ref()),
             disk,
             dir: Arc::new(dir),
             state: Arc::new(AppliedState::new(loaded.state)),

@@ -39,6 +39,7 @@ use parking_lot::Mutex;
 use roo_base::clock::Clock;
 use roo_base::memory::Memory;
 use roo_config::ServerConfig;
+use roo_credentials::admin_token::AdminToken;
 use roo_node::cluster_id::ClusterIdTracker;
 use roo_peer::PeerLinks;
 use roo_proto::ensemble::Ensemble;
@@ -88,6 +89,8 @@ pub struct Shared {
     pub(crate) has_secret_passwords: Arc<AtomicBool>,
     pub ensemble: Arc<EnsembleView>,
     pub clients: Clients,
+    /// `None` on a temporary server, or if the token's file can't be written.
+    pub admin_token: Option<AdminToken>,
     /// Authenticates clients with SASL; `None` if that isn't configured.
     pub(crate) sasl: Option<Arc<SaslServer>>,
     /// Dropping this stops the thread that reloads the keytab.

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use std::{fs, thread};
 
 use roo_config::ServerConfig;
-use roo_config::admin::AdminConfig;
+
 use roo_config::backup::BackupSettings;
 use roo_testkit::log::show_log;
 use roo_tls::pki::{Authority, IssuedCertificate, Validity};
@@ -34,12 +34,6 @@ pub fn local(dir: &Path) -> ServerConfig {
         io_threads: 1,
         pre_alloc_size: 0,
         four_letter_words: vec!["*".into()],
-        // Tests run as the same operating system user as the server, but most of their clients must
-        // not get that user's privileges.
-        admin: AdminConfig {
-            trusts_server_user: false,
-            ..AdminConfig::default()
-        },
         backup: BackupSettings {
             has_low_priority: false,
             ..BackupSettings::default()

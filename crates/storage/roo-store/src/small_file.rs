@@ -80,6 +80,22 @@ pub fn replace(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), Store
     disk.sync_dir(dir).at("sync", dir)
 }
 
+/// Replaces a file whose content needn't survive a crash.
+///
+/// # Errors
+/// If a disk operation fails; the file then has its old content.
+pub fn replace_without_sync(
+    disk: &dyn Disk,
+    path: &Path,
+    content: &[u8],
+) -> Result<(), StoreError> {
+    let temporary = temporary_path(path);
+    let file = disk.open(&temporary, OpenMode::Create);
+    file.and_then(|mut file| file.write_at(0, content))
+        .at("write", &temporary)?;
+    publish(disk, path)
+}
+
 /// Writes and syncs a file's next content under a temporary name.
 pub(crate) fn stage(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let temporary = temporary_path(path);

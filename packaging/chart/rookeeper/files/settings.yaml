@@ -175,7 +175,6 @@ keys:
   admin.serverAddress: {}
   admin.serverPort: {expected: 'a whole number from 0 to 65535', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 65535}
   admin.allowedHosts: {}
-  admin.trustServerUser: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   admin.commandURL: {}
   admin.idleTimeout: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   admin.portUnification: {expected: 'true or false', pattern: '^((?i)true|false)$'}

@@ -1,10 +1,11 @@
 //! `roo client` and `roo session`, on three servers.
 
+use roo_testkit::proxy::Proxy;
 use serde_json::Value;
 
 use crate::support::ensemble::Ensemble;
 use crate::support::process::roo;
-use crate::support::{Background, Fixture, Output};
+use crate::support::{Background, Fixture, Output, args};
 
 fn run(hosts: &str, words: &[&str]) -> Output {
     Output::of(roo().env("ROO_SERVERS", hosts).args(words))
@@ -61,7 +62,6 @@ fn operators_see_and_end_connections_and_sessions_of_the_whole_ensemble() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
 fn a_protected_node_does_not_lock_out_the_user_who_runs_the_server() {
     let protected = |lines: &str| {
         let fixture = Fixture::new(lines);
@@ -76,10 +76,24 @@ fn a_protected_node_does_not_lock_out_the_user_who_runs_the_server() {
             fixture.ok(words);
         }
     }
-    let fixture = protected("admin.trustServerUser=false");
-    for words in commands {
-        let why = "an ACL protects at least one node from you, and this command would bypass it: \
-                   log in as a superuser";
-        fixture.roo(words).refused(1, why);
+}
+
+/// The proxy is also a false server that relays the proof of the token.
+#[test]
+fn a_proxy_of_the_servers_user_passes_on_no_rights() {
+    for lines in ["", "enforce.auth.enabled=true\nenforce.auth.schemes=digest"] {
+        let fixture = Fixture::new(lines);
+        let proxy = Proxy::start(fixture.hosts.parse().unwrap()).unwrap();
+        for words in [
+            "client list",
+            "session kill 0x1",
+            "backup save all.snapshot",
+        ] {
+            let output = fixture.roo(&args(&format!("{words} -s {}", proxy.address)));
+            assert_ne!(output.code, Some(0), "{output:?}");
+            if lines.is_empty() {
+                output.assert_err("this needs a login");
+            }
+        }
     }
 }

@@ -271,10 +271,13 @@ fn a_joining_server_is_shown_and_the_leader_can_be_removed() {
 #[test]
 fn strangers_and_harmful_changes_are_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = prepare(dir.path(), &["admin.trustServerUser=false", "skipACL=yes"]);
+    let mut cluster = prepare(dir.path(), &["skipACL=yes"]);
     start(&mut cluster, &[0, 1, 2]);
     cluster[2].stop().unwrap();
     cluster.settle(Wait::DEFAULT).unwrap();
+    for member in cluster.running() {
+        fs::remove_file(member.data_dir().join("roo.token")).unwrap();
+    }
     let mut stranger = command(&cluster[0], "member remove 3");
     Output::of(stranger.env("ROO_AUTH", "digest:super:guess")).refused(1, "only a superuser");
     for (words, why) in [

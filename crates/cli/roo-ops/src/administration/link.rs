@@ -1,10 +1,11 @@
 //! Sends admin commands over the client port, to one server (`ServerLink`) or to all servers of an
 //! ensemble (`EnsembleLinks`).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use futures_util::future::join_all;
-use roo_client::{Client, ErrorKind};
+use roo_client::{AdminReply, Client, ErrorKind};
+use roo_credentials::admin_token::{AdminToken, LOGIN_COMMAND};
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Exit, Failure};
 use roo_shell::terminal;
@@ -12,6 +13,38 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::servers::{self, FourLetterClient, NamedServer};
+
+/// Logs in with the server's admin token, if the server is on this machine and its token is readable.
+pub(crate) async fn log_in_with_token(client: &Client) -> roo_client::Result<()> {
+    let Some(mut server) = client
+        .server()
+        .filter(|it| UdpSocket::bind((it.ip(), 0)).is_ok())
+    else {
+        return Ok(());
+    };
+    if server.ip() == Ipv4Addr::UNSPECIFIED {
+        server.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let answer = client.admin(LOGIN_COMMAND, &[]).await?;
+    let answer: Value = serde_json::from_str(&answer.json).unwrap_or_default();
+    let token = answer["file"]
+        .as_str()
+        .and_then(|file| AdminToken::read(file.as_ref()));
+    if let Some(proof) = token.and_then(|it| it.proof(server, client.session_id().0)) {
+        client.admin(LOGIN_COMMAND, &[("proof", &proof)]).await?;
+    }
+    Ok(())
+}
+
+/// Sends an admin command. Each one logs in first, because a login ends with its connection.
+pub(crate) async fn send(
+    client: &Client,
+    command: &str,
+    arguments: &[(&str, &str)],
+) -> roo_client::Result<AdminReply> {
+    log_in_with_token(client).await?;
+    client.admin(command, arguments).await
+}
 
 /// A session with one server.
 pub(crate) struct ServerLink {
@@ -38,7 +71,7 @@ impl ServerLink {
         command: &str,
         arguments: &[(&str, &str)],
     ) -> Result<T, Failure> {
-        match self.client.admin(command, arguments).await {
+        match send(&self.client, command, arguments).await {
             Ok(answer) => self.parse_answer(&answer.json),
             Err(error) => Err(self.explain_error(command, &error).await),
         }
@@ -67,10 +100,8 @@ impl ServerLink {
             ErrorKind::NoAuth => {
                 // The request for the reason can fail, too.
                 let why = self.why_refused(command).await.unwrap_or_else(|| {
-                    "log in as a superuser (see DigestAuthenticationProvider.superDigest); if no \
-                     ACL protects any node, you can also run this on the server's machine with \
-                     -s localhost"
-                        .to_owned()
+                    "log in as a superuser (see DigestAuthenticationProvider.superDigest), or run this on \
+                     the server's machine, as the user who runs it".to_owned()
                 });
                 Failure::failed(format!(
                     "{name} refuses: {why}. To log in, set ROO_AUTH=digest:super:PASSWORD, for example"
@@ -87,7 +118,7 @@ impl ServerLink {
         Some(answer.get("error")?.as_str()?.to_owned())
     }
 
-    /// Whether the connection uses a loopback address, so the server regards the client as local.
+    /// Whether the connection uses a loopback address.
     fn is_local(&self) -> bool {
         let server = self.client.server();
         server.is_some_and(|server| server.ip().is_loopback())
@@ -100,8 +131,8 @@ impl ServerLink {
 }
 
 /// Replaces the address of `server` with a loopback address from the command line, if that reaches
-/// the same server. Servers trust loopback clients more, but the ensemble's configuration usually
-/// contains their external addresses.
+/// the same server. The address in the ensemble's configuration may lead through a NAT, where the
+/// admin token doesn't work.
 async fn prefer_loopback(connect: &ConnectArguments, server: NamedServer) -> NamedServer {
     if is_loopback(&server.address) {
         return server;

@@ -23,6 +23,7 @@ use roo_status::probe::parse_srvr;
 use roo_status::responses::SnapshotInfo;
 use roo_status::status::{Role, ServerStatus};
 
+use crate::administration::link::log_in_with_token;
 use crate::administration::link::{ServerLink, discover_servers};
 use crate::administration::snapshot;
 use crate::backup_source::{BackupSource, continuous, summary, summary_json};
@@ -193,6 +194,10 @@ async fn fetch_from(
     out: &mut dyn Write,
 ) -> Result<SnapshotInfo, Failure> {
     let link = ServerLink::open(connect, server).await?;
+    // A server that requires a login would refuse the sync.
+    if let Err(error) = log_in_with_token(&link.client).await {
+        return Err(link.explain_error("snapshot_begin", &error).await);
+    }
     // The snapshot includes everything that was written before this command.
     link.client.sync("/").await?;
     // The progress bar is only drawn on a terminal.

@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::survey;
-use crate::administration::link::ServerLink;
+use crate::administration::link::{ServerLink, send};
 use crate::servers::{FourLetterClient, NamedServer};
 
 /// How long to wait for the new leader to start serving.
@@ -99,7 +99,7 @@ async fn request_transfer(
     let argument = to.map(|to| to.to_string());
     let arguments: Vec<(&str, &str)> = argument.iter().map(|to| ("to", to.as_str())).collect();
     let began = Instant::now();
-    let successor_id = match link.client.admin("leader_transfer", &arguments).await {
+    let successor_id = match send(&link.client, "leader_transfer", &arguments).await {
         Ok(answer) => Some(link.parse_answer::<Transfer>(&answer.json)?.to),
         // The old leader closes its connections if its successor runs Apache ZooKeeper.
         Err(error) if *error.kind() == ErrorKind::ConnectionLoss => to,

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::leader::leader_of;
 use super::survey;
-use crate::administration::link::ServerLink;
+use crate::administration::link::{ServerLink, send};
 use crate::servers::NamedServer;
 
 const ADMIN_COMMAND: &str = "member_change";
@@ -194,7 +194,7 @@ async fn repeat_until_done(
 }
 
 async fn request(link: &ServerLink, arguments: &[(&str, &str)]) -> Result<MemberProgress, Failure> {
-    match link.client.admin(ADMIN_COMMAND, arguments).await {
+    match send(&link.client, ADMIN_COMMAND, arguments).await {
         Ok(answer) => link.parse_answer(&answer.json),
         Err(error) if *error.kind() == ErrorKind::ConnectionLoss => Ok(MemberProgress::NotLeader),
         Err(error) => Err(link.explain_error(ADMIN_COMMAND, &error).await),

@@ -26,9 +26,9 @@ impl Client {
     /// `Unimplemented` from Apache ZooKeeper, and from a server with `adminRequests=false`.
     /// `Throttled` if the server has too many commands to answer.
     ///
-    /// `NoAuth` if the session lacks permission to change every node, or connects from another
-    /// machine without a login (superuser, SASL or certificate). A program that runs as the
-    /// server's user is exempt. The admin command `check_access` reports why access is denied.
+    /// `NoAuth` if the session lacks permission to change every node, or hasn't logged in
+    /// (as a superuser, with SASL or with a certificate).
+    /// The admin command `check_access` reports why access is denied.
     pub async fn admin(&self, command: &str, arguments: &[(&str, &str)]) -> Result<AdminReply> {
         let call_info = CallInfo::of("admin");
         let arguments = arguments.iter();

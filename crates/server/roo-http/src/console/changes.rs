@@ -325,7 +325,7 @@ impl Console {
             port: Port::Admin,
             address: request.address,
             location: Location::Remote,
-            is_server_user: false,
+            has_token: false,
             is_secure: request.is_secure,
             ids: ids.map(|(scheme, id)| Id { scheme, id }).collect(),
         };

@@ -11,15 +11,11 @@ use roo_base::caller::Denied;
 use roo_config::auth::X509;
 use roo_proto::acl::Id;
 use roo_server::access::login::Authenticator;
-use roo_server::access::{Location, Port, Principal, SUPER, server_user};
+use roo_server::access::{Location, Port, Principal};
 use roo_server::admin::Admin;
 use roo_server::security::auth;
 
-use super::cross_origin::may_be_from_browser;
 use super::listener::Caller;
-
-/// The `Authorization` scheme that makes the server's own OS user a superuser for one command.
-const SERVER_USER: &str = "server-user";
 
 /// The principal of a caller before any login, with the identities of its address and certificate.
 pub(super) fn connection_principal(
@@ -42,7 +38,7 @@ pub(super) fn connection_principal(
         address: SocketAddr::new(ip, caller.address.port()),
         location,
         is_secure: caller.uses_tls,
-        is_server_user: false,
+        has_token: false,
         ids: address.map(auth::address_id).into_iter().collect(),
     };
     add_ids(
@@ -60,20 +56,14 @@ pub(super) fn add_ids(principal: &mut Principal, more: impl IntoIterator<Item = 
     principal.ids = ids.into();
 }
 
-/// The principal for an admin command, before any login. It also records whether the calling
-/// process belongs to the server's OS user. The console and the client API never trust that,
-/// because a browser run by that user sends requests on behalf of web sites.
-pub(super) fn admin_command_principal(
-    admin: &Admin,
-    caller: &Caller,
-    headers: &HeaderMap,
-) -> Principal {
-    let mut principal = connection_principal(admin, caller, headers);
-    if caller.is_server_user && !is_forwarded(headers) && !may_be_from_browser(headers) {
-        principal.is_server_user = true;
-        add_ids(&mut principal, [server_user::id()]);
-    }
-    principal
+/// Whether `Authorization` has the admin token. Only admin commands accept it.
+// Compat: C-242 Apache's AdminServer has neither the `Bearer` nor the `Basic` login.
+pub(super) fn has_admin_token(admin: &Admin, headers: &HeaderMap) -> bool {
+    let sent = headers
+        .get(AUTHORIZATION)
+        .and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
+    let both = sent.zip(admin.shared.admin_token.as_ref());
+    both.is_some_and(|(sent, token)| roo_credentials::is_same_secret(sent.trim(), token.as_str()))
 }
 
 /// Adds the identities that the header `Authorization` proves, if there is one.
@@ -112,8 +102,6 @@ fn verify_credentials(
         }
         (_, Some(data)) if data.contains(' ') => Err(Denied::WrongCredentials),
         ("digest", Some(login)) => authenticator.login_with_digest(login),
-        // Compat: C-242 Apache's AdminServer has neither the `server-user` nor the `Basic` login.
-        (SERVER_USER, None) if principal.is_server_user => Ok(vec![Id::new(SUPER, "")]),
         // The principal already has its `ip` and `x509` identities from the connection.
         ("ip" | X509, _) if principal.ids.iter().any(|id| id.scheme == scheme) => Ok(Vec::new()),
         _ => Err(Denied::WrongCredentials),

@@ -105,14 +105,6 @@ fn has_foreign_host(headers: &HeaderMap, is_allowed: impl Fn(&str) -> bool) -> b
     headers.contains_key(HOST) && !host(headers).map(without_port).is_some_and(is_known)
 }
 
-/// Whether a browser may have sent a request. Over plain HTTP, a same-site `GET` has neither
-/// `Origin` nor `Sec-Fetch-Site`, so after DNS rebinding only the `Host` header gives it away.
-pub(super) fn may_be_from_browser(headers: &HeaderMap) -> bool {
-    headers.contains_key(ORIGIN)
-        || headers.contains_key("sec-fetch-site")
-        || has_foreign_host(headers, |_| false)
-}
-
 /// Whether a name can't belong to a public web site, like that of a container or Kubernetes
 /// service.
 fn is_private_name(name: &str) -> bool {

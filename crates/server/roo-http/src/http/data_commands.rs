@@ -39,9 +39,8 @@ const NOT_AUTHENTICATED: &str = "Not authenticated";
 
 const LOGIN_HELP: &str = "the header Authorization must have one of these: `digest USER:PASSWORD`; \
     `Basic` with the right password of a user in the JAAS file; `x509`, with a certificate that the \
-    client port accepts; `ip`, without an untrusted proxy in between; `server-user`, from a program \
-    of the user who runs the server, on its machine, to localhost or an IP address, and not \
-    from a browser (see admin.trustServerUser)";
+    client port accepts; `ip`, without an untrusted proxy in between; `Bearer`, with the content of \
+    roo.token in dataDir";
 
 /// The error response of a privileged admin command.
 pub(super) struct CommandError {
@@ -71,14 +70,10 @@ impl CommandError {
         }
     }
 
-    pub(super) fn from_refusal(admin: &Admin, refusal: Refusal) -> Self {
-        let mut reason = refusal.to_string();
-        if roo_server::access::server_user::is_trusted(&admin.config.admin) {
-            reason.push_str(
-                "; or send `Authorization: server-user` from the server's machine, as the user who \
-                 runs the server",
-            );
-        }
+    pub(super) fn from_refusal(refusal: Refusal) -> Self {
+        let reason = format!(
+            "{refusal}; or send `Authorization: Bearer` with the content of roo.token in dataDir"
+        );
         match refusal {
             Refusal::RootProtected | Refusal::NodesProtected | Refusal::SuperuserRequired => {
                 Self::unauthorized(StatusCode::FORBIDDEN, "Not authorized", &reason)
@@ -187,7 +182,7 @@ impl AppState {
             return respond(StatusCode::OK, JSON, json::text(&fields));
         };
         let (admin, headers) = (&*backend.admin, request.headers());
-        let mut principal = authorization::admin_command_principal(admin, caller, headers);
+        let mut principal = authorization::connection_principal(admin, caller, headers);
         if let Err(error) = authorize(admin, &mut principal, headers, command) {
             let status = error.status;
             tracing::warn!(from = %caller.address, command = alias, %status, "admin command refused");
@@ -259,7 +254,10 @@ fn authorize(
 ) -> Result<(), CommandError> {
     // Require the header even with a client certificate: a malicious site can make a browser
     // present its certificate, but can't make it send `Authorization`.
-    let login = if headers.contains_key(AUTHORIZATION) {
+    let login = if authorization::has_admin_token(admin, headers) {
+        principal.add_token();
+        Ok(())
+    } else if headers.contains_key(AUTHORIZATION) {
         authorization::log_in(admin, principal, headers).map_err(CommandError::from_failed_login)
     } else {
         let error = "Auth info is missing for the command";
@@ -272,7 +270,7 @@ fn authorize(
     login.inspect_err(|_| audit(admin, principal, command, Outcome::Failure))?;
     let checked = admin.authorize(command, principal, SessionId(0), command.name());
     checked.map_err(|error| match error {
-        AuthorizeError::Refused(refusal) => CommandError::from_refusal(admin, refusal),
+        AuthorizeError::Refused(refusal) => CommandError::from_refusal(refusal),
         AuthorizeError::AuditStuck => {
             let why = "the audit log can't be written: see the server's log";
             CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why)

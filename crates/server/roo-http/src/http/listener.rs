@@ -26,7 +26,6 @@ use roo_base::log_limiter::LogLimiter;
 use roo_config::admin::AdminConfig;
 use roo_gateway::{AdaptiveTimeout, KeyedSemaphore};
 use roo_proto::acl::Id;
-use roo_server::access::server_user::is_server_user;
 use roo_tls::ServerTls;
 use rustix::process::{Resource, getrlimit};
 use rustls::ServerConfig;
@@ -82,8 +81,6 @@ const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     pub(super) uses_tls: bool,
-    /// Whether the client process belongs to the OS user who runs the server.
-    pub(super) is_server_user: bool,
     /// The client's TLS certificate chain; empty if it presented none.
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// The identities derived from `chain`, computed on first use.
@@ -195,7 +192,6 @@ impl Listener {
         let caller = Caller {
             address,
             uses_tls: false,
-            is_server_user: is_server_user(&self.state.config, &stream, address),
             chain: Vec::new(),
             certificate_ids: OnceLock::new(),
             permit: Mutex::new(permit),

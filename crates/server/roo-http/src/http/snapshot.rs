@@ -51,7 +51,7 @@ impl AppState {
         // Authorise again: the snapshot may contain nodes whose ACLs were restricted in the
         // meantime.
         let checked = backend.admin.check_command(principal, command.right);
-        checked.map_err(|refusal| CommandError::from_refusal(&backend.admin, refusal))?;
+        checked.map_err(CommandError::from_refusal)?;
         let zxid = file.zxid;
         let disk = Arc::clone(&backend.admin.disk);
         let opened = spawn_blocking(move || content(disk.as_ref(), &file)).await;

@@ -32,7 +32,7 @@ use tempfile::TempDir;
 use self::callers::{Caller, Identity};
 use crate::client::Running;
 
-const IDENTITIES: [(&str, Identity); 11] = [
+const IDENTITIES: [(&str, Identity); 10] = [
     ("anonymous", Identity::Anonymous),
     ("invented digest user", Identity::Digest("eve", "x")),
     ("JAAS user", Identity::Jaas("bob", "x")),
@@ -47,9 +47,8 @@ const IDENTITIES: [(&str, Identity); 11] = [
         Identity::Certificate("false-admin.pem"),
     ),
     ("server's certificate", Identity::Certificate("server.pem")),
-    ("server's user", Identity::ServerUser("ip")),
-    ("same, says so", Identity::ServerUser("server-user")),
-    ("same, as a proxy", Identity::BehindProxy),
+    ("admin token", Identity::Token),
+    ("behind a proxy", Identity::BehindProxy),
 ];
 
 /// The only voter of an ensemble. The test plays its observer.
@@ -90,7 +89,7 @@ fn write_files(dir: &TempDir) {
 }
 
 impl Deployment {
-    fn start(lines: &str, is_protected: bool, trusts_server_user: bool) -> Self {
+    fn start(lines: &str, is_protected: bool) -> Self {
         roo_testkit::log::show_log();
         let dir = tempfile::tempdir().unwrap();
         write_files(&dir);
@@ -114,7 +113,7 @@ impl Deployment {
              DigestAuthenticationProvider.superDigest={digest}\n\
              X509AuthenticationProvider.superUser=CN=admin\n\
              admin.serverPort={admin}\nadmin.portUnification=true\nconsole=write\n\
-             admin.trustServerUser={trusts_server_user}\n{}",
+             {}",
             lines.replace("PORT", &plain.to_string())
         );
         let file = dir.path().join("zoo.cfg");
@@ -166,12 +165,10 @@ impl Deployment {
 
 /// Compares what each identity can do with a table.
 fn check(lines: &str, is_protected: bool, expected: &str) {
-    // All callers run as the server's user, so they only stand for other users where it isn't trusted.
-    let [others, own] = [false, true].map(|trusts| Deployment::start(lines, is_protected, trusts));
+    let server = Deployment::start(lines, is_protected);
     let mut table = String::from("\n");
     for (name, identity) in IDENTITIES {
-        let is_own = matches!(identity, Identity::ServerUser(_) | Identity::BehindProxy);
-        let caller = Caller::new(if is_own { &own } else { &others }, identity);
+        let caller = Caller::new(&server, identity);
         let groups = caller.try_everything();
         let mark = |is_allowed: &bool| if *is_allowed { 'y' } else { '-' };
         let groups =
@@ -186,27 +183,24 @@ fn check(lines: &str, is_protected: bool, expected: &str) {
 const PLAIN: &str = "clientPort=PORT\nclientPortAddress=127.0.0.1\n";
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
 fn an_open_server() {
     let expected = "
                           client admin  web    /v1    gRPC   peer
-anonymous                 yyy    yyyy   yyy    yy     yy     -
-invented digest user      yyy    yyyy   yyy    yy     yy     -
+anonymous                 yy-    yyyy   yyy    yy     yy     -
+invented digest user      yy-    yyyy   yyy    yy     yy     -
 JAAS user                 yyy    yyyy   yyy    yy     yy     -
 superDigest               yyy    yyyy   yyy    yy     yy     -
 client certificate        yyy    yyyy   yyy    yy     yy     -
 superuser's certificate   yyy    yyyy   yyy    yy     yy     -
 same, servers' authority  ---    y---   yyy    yy     yy     -
 server's certificate      ---    y---   yyy    yy     yy     y
-server's user             yyy    yyyy   yyy    yy     yy     -
-same, says so             yyy    yyyy   yyy    --     --     -
-same, as a proxy          yyy    y---   ---    --     --     -
+admin token               yyy    yyyy   yyy    --     --     -
+behind a proxy            yy-    y---   ---    --     --     -
 ";
     check(PLAIN, false, expected);
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
 fn a_server_with_a_protected_node() {
     let expected = "
                           client admin  web    /v1    gRPC   peer
@@ -218,15 +212,13 @@ client certificate        y--    yy-y   y-y    y-     y-     -
 superuser's certificate   yyy    yyyy   ---    yy     yy     -
 same, servers' authority  ---    y---   ---    --     --     -
 server's certificate      ---    y---   ---    --     --     y
-server's user             --y    yyyy   ---    --     --     -
-same, says so             --y    yyyy   ---    --     --     -
-same, as a proxy          --y    y---   ---    --     --     -
+admin token               --y    yyyy   ---    --     --     -
+behind a proxy            ---    y---   ---    --     --     -
 ";
     check(PLAIN, true, expected);
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
 fn a_server_whose_clients_need_certificates() {
     let expected = "
                           client admin  web    /v1    gRPC   peer
@@ -238,15 +230,13 @@ client certificate        yyy    yyyy   yyy    --     --     -
 superuser's certificate   yyy    yyyy   yyy    --     --     -
 same, servers' authority  ---    y---   ---    --     --     -
 server's certificate      ---    y---   ---    --     --     y
-server's user             ---    y---   ---    --     --     -
-same, says so             ---    yyyy   ---    --     --     -
-same, as a proxy          ---    y---   ---    --     --     -
+admin token               ---    yyyy   ---    --     --     -
+behind a proxy            ---    y---   ---    --     --     -
 ";
     check("", false, expected);
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
 fn a_server_whose_clients_must_log_in() {
     let expected = "
                           client admin  web    /v1    gRPC   peer
@@ -258,9 +248,8 @@ client certificate        ---    y---   ---    --     --     -
 superuser's certificate   ---    yyyy   ---    --     --     -
 same, servers' authority  ---    y---   ---    --     --     -
 server's certificate      ---    y---   ---    --     --     y
-server's user             --y    y---   ---    --     --     -
-same, says so             --y    yyyy   ---    --     --     -
-same, as a proxy          --y    y---   ---    --     --     -
+admin token               --y    yyyy   ---    --     --     -
+behind a proxy            ---    y---   ---    --     --     -
 ";
     check(
         &format!("{PLAIN}sessionRequireClientSASLAuth=true"),
@@ -270,21 +259,19 @@ same, as a proxy          --y    y---   ---    --     --     -
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
 fn a_container_whose_admin_port_is_open_to_its_network() {
     let expected = "
                           client admin  web    /v1    gRPC   peer
-anonymous                 yyy    y---   ---    --     --     -
-invented digest user      yyy    y---   ---    --     --     -
-JAAS user                 yyy    yyyy   yyy    --     --     -
+anonymous                 yy-    y---   ---    --     --     -
+invented digest user      yy-    y---   ---    --     --     -
+JAAS user                 yyy    y---   ---    --     --     -
 superDigest               yyy    yyyy   ---    --     --     -
 client certificate        yyy    yyyy   yyy    --     --     -
 superuser's certificate   yyy    yyyy   yyy    --     --     -
 same, servers' authority  ---    y---   ---    --     --     -
 server's certificate      ---    y---   ---    --     --     y
-server's user             yyy    yyyy   ---    --     --     -
-same, says so             yyy    yyyy   ---    --     --     -
-same, as a proxy          yyy    y---   ---    --     --     -
+admin token               yyy    yyyy   ---    --     --     -
+behind a proxy            yy-    y---   ---    --     --     -
 ";
     check(
         &format!("{PLAIN}admin.serverAddress=0.0.0.0"),
@@ -322,7 +309,7 @@ const COMMANDS: [(&str, &str); 7] = [
 
 #[test]
 fn each_command_is_offered_on_its_own_ports() {
-    let server = Deployment::start(&format!("{PLAIN}4lw.commands.whitelist=*"), true, false);
+    let server = Deployment::start(&format!("{PLAIN}4lw.commands.whitelist=*"), true);
     let [root, reader] = [Identity::Digest("super", "x"), Identity::Jaas("bob", "x")]
         .map(|identity| Caller::new(&server, identity));
     let word = |name: &str| {

@@ -114,33 +114,6 @@ fn only_a_port_that_the_operator_has_chosen_must_be_free() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs the owners of sockets")]
-fn a_browser_does_not_have_the_rights_of_the_user_who_runs_the_server() {
-    let server = Server::start(|config| {
-        config.admin.address = Some(([0, 0, 0, 0], 0).into());
-        config.admin.trusts_server_user = true;
-        config.admin.rate_limit = std::time::Duration::ZERO;
-    });
-    for (headers, status) in [
-        ("Host: localhost", "200"),
-        ("Host: localhost\r\nOrigin: http://localhost", "401"),
-        ("Host: localhost\r\nSec-Fetch-Site: same-origin", "401"),
-        ("Host: evil.local\r\nOrigin: http://evil.local", "401"),
-        ("Host: evil.local", "401"),
-    ] {
-        for login in ["server-user", "ip"] {
-            let request = format!(
-                "GET /commands/snapshot HTTP/1.1\r\n{headers}\r\nAuthorization: {login}\r\n\
-                 Connection: close\r\n\r\n"
-            );
-            let response = server.send_raw(&request);
-
-            assert_eq!(response.split(' ').nth(1), Some(status), "{request}");
-        }
-    }
-}
-
-#[test]
 fn a_port_for_other_machines_only_answers_to_its_own_names() {
     let server = Server::start(|config| {
         config.admin.address = Some(([0, 0, 0, 0], 0).into());

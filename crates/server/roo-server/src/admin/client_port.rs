@@ -93,11 +93,7 @@ fn check_access(admin: &Admin, call: &Call, command: &str) -> Result<(), String>
     let right = Command::on_client_port(command).right;
     let checked = admin.check_command(&call.principal, right);
     checked.map_err(|refusal| {
-        if crate::access::server_user::is_trusted(&admin.config.admin) {
-            format!("{refusal}; or run this on that server's machine, as the user who runs it")
-        } else {
-            refusal.to_string()
-        }
+        format!("{refusal}; or run this on that server's machine, as the user who runs it")
     })
 }
 

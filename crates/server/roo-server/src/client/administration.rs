@@ -1,10 +1,11 @@
 //! Forwards admin requests from the client port to the admin thread. The connection's later
 //! requests wait for the reply, so that replies stay in order.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use roo_config::ServerConfig;
-use roo_proto::admin::AdminRequest;
+use roo_credentials::admin_token::{LOGIN_COMMAND, TOKEN_FILE};
+use roo_proto::admin::{AdminRequest, AdminResponse};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::four_letter_word::FourLetterWord;
 use roo_proto::ids::SessionId;
@@ -12,7 +13,7 @@ use roo_proto::request::RequestHeader;
 use roo_proto::{op_code, reply};
 use roo_telemetry::counters::Counters;
 
-use crate::access::{Location, Port, Principal, server_user};
+use crate::access::{Location, Port, Principal};
 use crate::client::connection::Connection;
 use crate::client::serving::Round;
 use crate::client::work_budget;
@@ -28,32 +29,64 @@ impl Connection {
         first.is_some_and(|pending| pending.op == op_code::ADMIN)
     }
 
-    /// Whether the client process runs as the same operating system user as the server.
-    pub(super) fn is_server_user(&self, config: &ServerConfig) -> bool {
-        let socket = self.stream.socket();
-        socket.is_some_and(|socket| server_user::is_server_user(&config.admin, socket, self.peer))
-    }
-
-    fn principal(&self, config: &ServerConfig) -> Principal {
-        let is_server_user = self.is_server_user(config);
-        let ids = self.ids.iter().cloned();
-        Principal {
+    fn principal(&self) -> Principal {
+        let mut principal = Principal {
             port: Port::Client,
             address: self.peer,
-            // An in-process stream comes from the HTTP gateway, whose caller may be remote.
-            location: if self.stream.is_local() {
-                Location::Remote
-            } else {
-                Location::of(self.peer)
-            },
+            location: Location::of(self.peer),
             is_secure: self.stats.is_secure.load(Ordering::Relaxed),
-            is_server_user,
-            ids: ids.chain(is_server_user.then(server_user::id)).collect(),
+            has_token: false,
+            ids: Arc::clone(&self.ids),
+        };
+        if self.has_token {
+            principal.add_token();
         }
+        principal
     }
 }
 
+/// Whether a request logs in with the admin token, which needs no other login.
+#[cold]
+pub(super) fn is_token_login(op: i32, body: &[u8]) -> bool {
+    op == op_code::ADMIN
+        && body.len() <= ADMIN_REQUEST_BYTES
+        && AdminRequest::decode(body).is_ok_and(|it| it.command == LOGIN_COMMAND)
+}
+
 impl Round<'_> {
+    /// Checks the proof of the admin token, if there is one, and says where the token is.
+    fn log_in_with_token(
+        &mut self,
+        conn: &mut Connection,
+        header: RequestHeader,
+        request: &AdminRequest<'_>,
+    ) {
+        let local = conn.stream.socket().and_then(|it| it.local_addr().ok());
+        let proof = request.arguments.iter().find(|(name, _)| name == "proof");
+        if let (Some(token), Some(local), Some((_, proof))) =
+            (&self.shared.admin_token, local, proof)
+        {
+            conn.has_token = token.accepts_proof(proof, local, conn.session.0);
+        }
+        let file = std::path::absolute(self.config.data_dir.join(TOKEN_FILE)).unwrap_or_default();
+        let json = serde_json::json!({ "file": file.to_str() }).to_string();
+        let (zxid, out) = (self.state.last_zxid(), conn.output(self.buffer_pool));
+        let mark = reply::begin(out, header.xid);
+        AdminResponse {
+            json: &json,
+            data: &[],
+        }
+        .encode(out);
+        reply::finish(out, mark, zxid, ErrorCode::OK);
+        self.record_reply(
+            conn,
+            header.op,
+            header.xid,
+            zxid,
+            reply::HEADER_SIZE + json.len(),
+        );
+    }
+
     /// Queues an admin request. The connection must have no other requests in flight.
     pub(super) fn queue_admin_request(
         &mut self,
@@ -68,6 +101,10 @@ impl Round<'_> {
                 Counters::inc(&self.shared.stats.counters.admin_request_size);
                 ErrorCode::BAD_ARGUMENTS
             }
+            // Strangers can send this, so it mustn't fill the admin thread's queue.
+            Ok(request) if request.command == LOGIN_COMMAND => {
+                return self.log_in_with_token(conn, header, &request);
+            }
             Ok(request) => {
                 let arguments = request.arguments.into_iter();
                 let arguments = arguments.map(|(a, b)| (a.into_owned(), b.into_owned()));
@@ -75,7 +112,7 @@ impl Round<'_> {
                     key: self.key(slot, conn),
                     xid: header.xid,
                     session: conn.session,
-                    principal: conn.principal(self.config),
+                    principal: conn.principal(),
                     command: request.command.into_owned(),
                     arguments: Arguments(arguments.collect()),
                 };

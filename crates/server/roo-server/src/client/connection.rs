@@ -80,6 +80,8 @@ pub(crate) struct Connection {
     pub last_zxid: Zxid,
     /// The client's proven identities.
     pub ids: Arc<[Id]>,
+    /// Whether the client has logged in with the admin token.
+    pub has_token: bool,
     /// Requests that the replica hasn't answered yet, oldest first.
     pub in_flight: VecDeque<Pending>,
     /// Input that hasn't been served yet.
@@ -159,6 +161,7 @@ impl Connection {
             session: NO_SESSION,
             last_zxid: Zxid::ZERO,
             ids,
+            has_token: false,
             in_flight: VecDeque::new(),
             input: Vec::new(),
             output: Vec::new(),

@@ -36,6 +36,7 @@ use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::{Tally, durations};
 
 use crate::access;
+use crate::client::administration::is_token_login;
 use crate::client::administration::{Call, WordRequest};
 use crate::client::admission::{Admission, Delays};
 use crate::client::connection::{Connection, Pending, Phase};
@@ -424,8 +425,9 @@ impl Round<'_> {
         if matches!(header.op, op_code::AUTH | op_code::SASL) {
             return self.handle_login_packet(slot, conn, header, body);
         }
-        let is_server_user = || conn.is_server_user(self.config);
-        if !access::is_request_allowed(self.config, &conn.ids, header.op, is_server_user) {
+        if !access::is_request_allowed(self.config, &conn.ids, header.op, conn.has_token)
+            && !is_token_login(header.op, body)
+        {
             self.reject_unauthenticated(conn, header);
             return Progress::Done;
         }

@@ -8,6 +8,7 @@ use roo_base::clock::Clock;
 use roo_base::random::random;
 use roo_config::ensemble::EnsembleConfig;
 use roo_config::{ServerConfig, encryption_keys, peer_secret};
+use roo_credentials::admin_token::{AdminToken, TOKEN_FILE};
 use roo_node::start::{self, Environment, LoadedNode, OnDamage, Startup};
 use roo_peer::secret::SecretConfig;
 use roo_proto::ensemble::{Endpoints, is_wildcard};
@@ -16,6 +17,7 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::overlay_disk::OverlayDisk;
+use roo_store::small_file;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
@@ -24,6 +26,25 @@ use crate::storage::{load_settings, node_config};
 
 pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
     start::open_dir(&node_config(config), disk)
+}
+
+/// Replaces the admin token, so that copies of the directory contain none that is valid for long.
+pub(super) fn create_admin_token(config: &ServerConfig, disk: &dyn Disk) -> Option<AdminToken> {
+    if config.is_temporary {
+        return None;
+    }
+    let (token, path) = (
+        AdminToken::generate().ok()?,
+        config.data_dir.join(TOKEN_FILE),
+    );
+    match small_file::replace_without_sync(disk, &path, token.as_str().as_bytes()) {
+        Ok(()) => Some(token),
+        // With a full disk, operators need their commands more than ever.
+        Err(error) => AdminToken::read(&path).or_else(|| {
+            tracing::warn!("cannot {error}; commands such as `roo client list` need a login");
+            None
+        }),
+    }
 }
 
 /// What a server finds in its directories.

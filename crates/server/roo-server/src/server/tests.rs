@@ -18,6 +18,7 @@ const EXCESS: usize = 2;
 /// Starts a server that accepts any number of clients, and doesn't time them out.
 fn start() -> TestServer {
     TestServer::start(|config| {
+        config.is_temporary = true;
         config.max_client_cnxns = 0;
         config.min_session_timeout_ms = LONG_TIMEOUT_MS;
         config.max_session_timeout_ms = LONG_TIMEOUT_MS;

@@ -11,6 +11,11 @@ use serde_json::{Value, json};
 
 use crate::client::{call, log_in, metric, next, serve, session, start, watch};
 
+/// Only a temporary server accepts commands from clients without a login.
+const fn without_logins(config: &mut ServerConfig) {
+    config.is_temporary = true;
+}
+
 fn frame(xid: i32, command: &str, arguments: &[(&str, &str)]) -> Vec<u8> {
     let arguments = arguments.iter();
     let request = AdminRequest {
@@ -53,7 +58,7 @@ fn protect(client: &mut Client, path: &str) {
 
 #[test]
 fn operators_list_and_close_connections() {
-    let (_server, address) = serve(|_| {});
+    let (_server, address) = serve(without_logins);
     let (mut operator, mut other) = (session(address), session(address));
     log_in(&mut other, "bob:secret");
     assert_eq!(watch(&mut other, "/a"), code::NO_NODE);
@@ -87,7 +92,7 @@ fn operators_list_and_close_connections() {
 
 #[test]
 fn a_session_that_an_operator_ends_loses_its_ephemeral_nodes() {
-    let (_server, address) = serve(|_| {});
+    let (_server, address) = serve(without_logins);
     let (mut operator, mut other) = (session(address), session(address));
     let ephemeral = wire::create("/e", b"", wire::EPHEMERAL);
     assert_eq!(call(&mut other, op::CREATE, &ephemeral), code::OK);
@@ -116,6 +121,7 @@ fn a_client_that_may_not_change_every_node_can_not_administer_the_server() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("audit.log");
     let (server, address) = start(&dir.path().join("data"), |config| {
+        without_logins(config);
         config.audit.is_enabled = true;
         config.audit.denied = true;
         config.audit.file = Some(log.clone());
@@ -159,7 +165,7 @@ fn a_client_that_may_not_change_every_node_can_not_administer_the_server() {
 
 #[test]
 fn requests_behind_a_command_wait_for_its_answer() {
-    let (_server, address) = serve(|_| {});
+    let (_server, address) = serve(without_logins);
     let mut client = session(address);
     // More than the queue takes, since a connection has only one command in progress.
     let commands = 100;
@@ -179,6 +185,7 @@ fn requests_behind_a_command_wait_for_its_answer() {
 #[test]
 fn a_client_that_leaves_before_the_answer_does_no_harm() {
     let (_server, address) = serve(|config| {
+        without_logins(config);
         config.min_session_timeout_ms = LONG_TIMEOUT_MS;
         config.max_session_timeout_ms = LONG_TIMEOUT_MS;
     });
@@ -196,7 +203,7 @@ fn a_client_that_leaves_before_the_answer_does_no_harm() {
 
 #[test]
 fn malformed_commands_are_refused() {
-    let (_server, address) = serve(|_| {});
+    let (_server, address) = serve(without_logins);
     let mut client = session(address);
     client.send(1, roo_proto::op_code::ADMIN, &[0, 0]).unwrap();
     assert_eq!(next(&mut client).error, code::MARSHALLING_ERROR);
@@ -231,6 +238,7 @@ fn operators_read_snapshots_even_if_the_files_are_encrypted_or_removed_meanwhile
     let (data, keys) = (dir.path().join("data"), dir.path().join("keys"));
     fs::write(&keys, roo_store::keys::generate().unwrap()).unwrap();
     let (server, address) = start(&data, |config| {
+        without_logins(config);
         config.encryption.key_file = Some(keys);
         config.encryption.is_enabled = true;
     })
@@ -285,7 +293,7 @@ fn operators_read_snapshots_even_if_the_files_are_encrypted_or_removed_meanwhile
 
 #[test]
 fn snapshots_need_permission_to_see_every_node_and_few_are_read_at_once() {
-    let (_server, address) = serve(|_| {});
+    let (_server, address) = serve(without_logins);
     let (mut owner, mut stranger) = (session(address), session(address));
     for _ in 0..4 {
         assert!(admin(&mut stranger, "snapshot_begin", &[]).unwrap()["id"].is_u64());

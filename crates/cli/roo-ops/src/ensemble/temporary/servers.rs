@@ -26,7 +26,7 @@ use crate::ensemble::up::share_secret;
 use crate::servers::FourLetterClient;
 
 /// The settings that differ from a server's defaults.
-const SETTINGS: [&str; 14] = [
+const SETTINGS: [&str; 13] = [
     "clientPortAddress=127.0.0.1",
     "forceSync=no",
     "preAllocSize=1024",
@@ -41,9 +41,6 @@ const SETTINGS: [&str; 14] = [
     "extendedTypesEnabled=true",
     "znode.container.checkIntervalMs=100",
     "4lw.commands.whitelist=*",
-    // All connections come from the proxy, so any user's client would be mistaken for the user who
-    // runs the server.
-    "admin.trustServerUser=false",
 ];
 
 /// The time between two queries of a server that isn't ready.

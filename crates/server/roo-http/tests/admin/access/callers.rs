@@ -12,6 +12,7 @@ use hyper::Request;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use roo_config::peer_certificates::PeerCertificates;
+use roo_credentials::admin_token::{AdminToken, LOGIN_COMMAND, TOKEN_FILE};
 use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
 use roo_proto::ids::ServerId;
 use roo_proto::op_code;
@@ -36,9 +37,8 @@ pub(super) enum Identity {
     Jaas(&'static str, &'static str),
     /// With the name of its key store.
     Certificate(&'static str),
-    /// With its login over HTTP.
-    ServerUser(&'static str),
-    /// A proxy that runs as the server's user. Only over HTTP does it say that it is one.
+    Token,
+    /// A proxy on the server's machine. Only over HTTP does it say that it is one.
     BehindProxy,
 }
 
@@ -103,9 +103,13 @@ impl<'d> Caller<'d> {
                 let login = BASE64_STANDARD.encode(format!("{user}:{password}"));
                 Some(format!("Basic {login}"))
             }
-            Identity::ServerUser(login) => Some(login.into()),
+            Identity::Token => Some(format!("Bearer {}", self.token().as_str())),
             Identity::Anonymous | Identity::Certificate(_) | Identity::BehindProxy => None,
         }
+    }
+
+    fn token(&self) -> AdminToken {
+        AdminToken::read(&self.server.dir.path().join(TOKEN_FILE)).unwrap()
     }
 
     const fn key_store(&self) -> Option<&'static str> {
@@ -149,7 +153,8 @@ impl<'d> Caller<'d> {
             let mut frame = vec![0; u32::from_be_bytes(length) as usize];
             stream.read_exact(&mut frame).map(|()| frame)
         };
-        send(&ConnectRequest::default().packet()).ok()?;
+        let response = send(&ConnectRequest::default().packet()).ok()?;
+        let session = Decoder(&response[8..]).long().unwrap();
         let mut ask =
             |op, body: &[u8]| Reply::read(&send(&wire::packet(1, op, body)).unwrap()).unwrap();
         match self.identity {
@@ -167,6 +172,15 @@ impl<'d> Caller<'d> {
                     let reply = ask(op_code::SASL, &Encoder::new().buffer(Some(&next)).0);
                     token = Decoder(&reply.body).buffer().unwrap().unwrap().to_vec();
                 }
+            }
+            Identity::Token => {
+                let proof = self.token().proof(self.server.plain?, session)?;
+                let login = Encoder::new()
+                    .text(LOGIN_COMMAND)
+                    .int(1)
+                    .text("proof")
+                    .text(&proof);
+                assert_eq!(ask(op_code::ADMIN, &login.0).error, 0);
             }
             _ => {}
         }

@@ -1,0 +1,27 @@
+//! The credentials of servers and operators, in the formats that the server and the commands share.
+//!
+//! - [`admin_token`][]: gives the commands for a server to whoever can read its data directory
+
+pub mod admin_token;
+
+use std::io;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use ctutils::CtEq as _;
+
+/// Generates 144 random bits, as 24 characters that are safe in URLs and shells.
+///
+/// # Errors
+/// If the system has no random numbers.
+pub fn random_text() -> io::Result<String> {
+    let mut bytes = [0; 18];
+    getrandom::fill(&mut bytes)?;
+    Ok(BASE64_URL_SAFE_NO_PAD.encode(bytes))
+}
+
+/// Compares two secrets in constant time.
+#[must_use]
+pub fn is_same_secret(one: &str, other: &str) -> bool {
+    one.as_bytes().ct_eq(other.as_bytes()).to_bool()
+}
