@@ -2,7 +2,6 @@
 //! per-client limits, and the reasons for a failed login.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::time::Duration;
 
 /// The key for per-client limits: an IPv4 address itself, or the /64 prefix of an IPv6 address,
 /// because one client usually controls the whole prefix.
@@ -23,6 +22,4 @@ pub enum Denied {
     WrongCredentials,
     /// The name and the password have more than 16 KiB.
     TooLong,
-    /// There were too many failed attempts. Contains the time to wait before the next one.
-    TooManyAttempts(Duration),
 }

@@ -84,8 +84,8 @@ settings! {
         "sessionRequireClientSASLAuth".protecting() => requires_sasl: bool = false, flag;
         /// Keeps the connections of clients whose login has failed, but without an identity.
         "allowSaslFailedClients" => keeps_failed_logins: bool = false, flag;
-        /// After ten wrong passwords for a user from one address, accepts one login of this user from
-        /// there every six seconds. For the scheme `digest`, all passwords but the first one count.
+        /// After ten wrong passwords for a user from one address, delays each login of this user from
+        /// there by a second. For the scheme `digest`, all passwords but the first one count.
         "loginThrottle.enabled" => throttles_logins: bool = true, flag;
         /// Name of a SASL user that may do everything. For more users, add keys such as
         /// `superUser.2`.

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use roo_base::caller::{Denied, network};
@@ -82,7 +83,8 @@ const INLINE_PARSE_BYTES: usize = 16 * 1024;
 pub type Connect = Box<dyn Fn(&Caller) -> Box<dyn Duplex> + Send + Sync>;
 
 /// Verifies a `USER:PASSWORD` login from an address, and returns the user's identities.
-pub type LogIn = Box<dyn Fn(IpAddr, &str) -> Result<Vec<Id>, Denied> + Send + Sync>;
+pub type LogIn =
+    Box<dyn Fn(IpAddr, String) -> BoxFuture<'static, Result<Vec<Id>, Denied>> + Send + Sync>;
 
 /// Logs a warning that a caller has hit a limit. The text names the setting that changes it.
 pub type Warn = Box<dyn Fn(&Caller, &str) + Send + Sync>;
@@ -499,17 +501,9 @@ impl Gateway {
         })
     }
 
-    /// Verifies a `USER:PASSWORD` login, and returns the user's identities.
-    ///
-    /// # Errors
-    /// If the login is wrong, or the address is throttled after too many failed logins.
-    pub fn authenticate(&self, address: IpAddr, login: &str) -> Result<Vec<Id>, Denied> {
-        (self.server.log_in)(address, login)
-    }
-
     /// Verifies a login, and returns a copy of `caller` with the additional identities.
-    pub(crate) fn log_in(&self, caller: &Caller, login: &str) -> Result<Caller, Problem> {
-        let new_ids = self.authenticate(caller.address.ip(), login)?;
+    pub(crate) async fn log_in(&self, caller: &Caller, login: &str) -> Result<Caller, Problem> {
+        let new_ids = (self.server.log_in)(caller.address.ip(), login.to_owned()).await?;
         let existing_ids = caller.ids.iter().cloned();
         Ok(Caller {
             ids: existing_ids.chain(new_ids).collect(),
@@ -586,7 +580,7 @@ pub(crate) mod tests {
     pub(crate) fn gateway() -> Arc<Gateway> {
         Gateway::new(Server {
             connect: Box::new(|_| Box::new(duplex(1).0)),
-            log_in: Box::new(|_, _| Err(Denied::WrongCredentials)),
+            log_in: Box::new(|_, _| Box::pin(async { Err(Denied::WrongCredentials) })),
             request_bytes: 1 << 20,
             memory_bytes: 64 << 20,
             event_bytes: 64 << 20,

@@ -2,7 +2,7 @@
 //! ZooKeeper's errors to HTTP status codes.
 
 use hyper::StatusCode;
-use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{HeaderName, HeaderValue, WWW_AUTHENTICATE};
 use roo_base::caller::Denied;
 use roo_client::{Error, ErrorKind};
 use serde::Serialize;
@@ -133,11 +133,6 @@ impl From<Denied> for Problem {
                     .with_header(WWW_AUTHENTICATE, challenge)
             }
             Denied::TooLong => Self::too_large("the user and the password are longer than 16 KiB"),
-            Denied::TooManyAttempts(wait) => {
-                let wait = wait.as_secs() + 1;
-                let why = format!("too many wrong passwords came from your address: wait {wait} s");
-                Self::throttled(&why).with_header(RETRY_AFTER, wait.into())
-            }
         }
     }
 }

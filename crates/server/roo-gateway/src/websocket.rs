@@ -287,9 +287,7 @@ async fn run(mut context: RequestContext, upgrade: OnUpgrade, _stream_permit: Pe
     )
     .await;
     let timed_out = |_| Problem::bad_request("the first message opens a session: send {}");
-    let open = first
-        .map_err(timed_out)
-        .and_then(|first| first?.decode(&mut context));
+    let open = async { first.map_err(timed_out)??.decode(&mut context).await }.await;
     let (sink, source) = socket.split();
     let connection = Connection {
         context: &context,
@@ -330,9 +328,9 @@ async fn read_open_message<S: AsyncRead + AsyncWrite + Unpin>(
 impl OpenSession {
     /// Converts to a request to open a session. If the message has a login, verifies it and adds
     /// its identities to `context.caller`.
-    fn decode(self, context: &mut RequestContext) -> Result<Open, Problem> {
+    async fn decode(self, context: &mut RequestContext) -> Result<Open, Problem> {
         if let Some(login) = &self.login {
-            context.caller = context.gateway.log_in(&context.caller, login)?;
+            context.caller = context.gateway.log_in(&context.caller, login).await?;
         }
         let credentials = match (&self.session, &self.password) {
             (None, None) => None,

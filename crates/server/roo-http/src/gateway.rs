@@ -38,13 +38,16 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
             Box::new(LocalStream::connect(&shared.clients, origin))
         }),
         log_in: Box::new(move |address, login| {
-            let authenticator = Authenticator {
-                shared: &login_shared,
-                settings: &settings.auth,
-                address,
-            };
-            let ids = authenticator.login_with_password(login);
-            ids.inspect_err(|denied| authenticator.record_failure(*denied))
+            let (login_shared, settings) = (Arc::clone(&login_shared), Arc::clone(&settings));
+            Box::pin(async move {
+                let authenticator = Authenticator {
+                    shared: &login_shared,
+                    settings: &settings.auth,
+                    address,
+                };
+                let ids = authenticator.login_with_password(&login).await;
+                ids.inspect_err(|denied| authenticator.record_failure(*denied))
+            })
         }),
         request_bytes: config.jute_max_buffer,
         memory_bytes: config.memory.api_messages,

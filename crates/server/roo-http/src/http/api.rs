@@ -68,7 +68,7 @@ async fn serve_rest(
     next: Next,
 ) -> Response {
     let is_head = request.method() == Method::HEAD;
-    let response = match authenticate(&state, &caller, &mut request) {
+    let response = match authenticate(&state, &caller, &mut request).await {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
@@ -95,14 +95,18 @@ async fn serve_grpc(
 ) -> Response {
     let is_ready = probes::readiness(state.backend()).is_ok();
     request.extensions_mut().insert(grpc::Readiness(is_ready));
-    match authenticate(&state, &caller, &mut request) {
+    match authenticate(&state, &caller, &mut request).await {
         Ok(()) => next.run(request).await,
         Err(problem) => grpc::error_response(problem),
     }
 }
 
 /// Adds the [`RequestContext`] to a request, if its caller may use the API.
-fn authenticate(state: &AppState, caller: &Caller, request: &mut Request) -> Result<(), Problem> {
+async fn authenticate(
+    state: &AppState,
+    caller: &Caller,
+    request: &mut Request,
+) -> Result<(), Problem> {
     let backend = state.backend().ok_or_else(|| {
         let why = "the server is loading its data";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", why)
@@ -112,7 +116,7 @@ fn authenticate(state: &AppState, caller: &Caller, request: &mut Request) -> Res
         .map_err(|why| Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string()))?;
     let mut principal = authorization::connection_principal(admin, caller, request.headers());
     access::check_address(&principal).map_err(|why| Problem::forbidden(&why.to_string()))?;
-    authorization::log_in(admin, &mut principal, request.headers())?;
+    authorization::log_in(admin, &mut principal, request.headers()).await?;
     // `Caller` holds a slot of the connection limit, which a long-lived WebSocket must not keep.
     request.extensions_mut().remove::<Arc<Caller>>();
     request.extensions_mut().insert(RequestContext {

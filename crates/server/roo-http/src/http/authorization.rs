@@ -69,8 +69,8 @@ pub(super) fn has_admin_token(admin: &Admin, headers: &HeaderMap) -> bool {
 /// Adds the identities that the header `Authorization` proves, if there is one.
 ///
 /// # Errors
-/// If the credentials are wrong, or the address is throttled after too many failed logins.
-pub(super) fn log_in(
+/// If the credentials are wrong.
+pub(super) async fn log_in(
     admin: &Admin,
     principal: &mut Principal,
     headers: &HeaderMap,
@@ -80,14 +80,14 @@ pub(super) fn log_in(
     };
     let login = String::from_utf8_lossy(login.as_bytes());
     let authenticator = admin.authenticator(principal.address.ip());
-    let ids = verify_credentials(authenticator, principal, login.trim_end());
+    let ids = verify_credentials(authenticator, principal, login.trim_end()).await;
     let ids = ids.inspect_err(|denied| authenticator.record_failure(*denied))?;
     add_ids(principal, ids);
     Ok(())
 }
 
 /// Verifies an `Authorization` value of the form `SCHEME [DATA]`, and returns the new identities.
-fn verify_credentials(
+async fn verify_credentials(
     authenticator: Authenticator<'_>,
     principal: &Principal,
     login: &str,
@@ -98,10 +98,12 @@ fn verify_credentials(
         (_, Some(encoded)) if scheme.eq_ignore_ascii_case("basic") => {
             let decoded = BASE64_STANDARD.decode(encoded.trim()).ok();
             let decoded = decoded.and_then(|login| String::from_utf8(login).ok());
-            authenticator.login_with_password(&decoded.ok_or(Denied::WrongCredentials)?)
+            authenticator
+                .login_with_password(&decoded.ok_or(Denied::WrongCredentials)?)
+                .await
         }
         (_, Some(data)) if data.contains(' ') => Err(Denied::WrongCredentials),
-        ("digest", Some(login)) => authenticator.login_with_digest(login),
+        ("digest", Some(login)) => authenticator.login_with_digest(login).await,
         // The principal already has its `ip` and `x509` identities from the connection.
         ("ip" | X509, _) if principal.ids.iter().any(|id| id.scheme == scheme) => Ok(Vec::new()),
         _ => Err(Denied::WrongCredentials),

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
 use roo_base::caller::Denied;
@@ -48,7 +48,6 @@ pub(super) struct CommandError {
     error: String,
     /// If access was denied: why, and how to get access.
     reason: Option<String>,
-    retry_after_s: Option<u64>,
 }
 
 impl CommandError {
@@ -57,7 +56,6 @@ impl CommandError {
             status,
             error: error.into(),
             reason: None,
-            retry_after_s: None,
         }
     }
 
@@ -91,14 +89,6 @@ impl CommandError {
                 let why = "the user and the password are longer than 16 KiB";
                 Self::unauthorized(StatusCode::UNAUTHORIZED, NOT_AUTHENTICATED, why)
             }
-            Denied::TooManyAttempts(wait) => {
-                let wait = wait.as_secs() + 1;
-                let why = format!("too many wrong passwords came from your address: wait {wait} s");
-                Self {
-                    retry_after_s: Some(wait),
-                    ..Self::unauthorized(StatusCode::TOO_MANY_REQUESTS, NOT_AUTHENTICATED, &why)
-                }
-            }
         }
     }
 
@@ -109,12 +99,7 @@ impl CommandError {
         let response = respond(self.status, JSON, json::text(&Pairs(fields)));
         let challenge = (self.status == StatusCode::UNAUTHORIZED)
             .then_some([(WWW_AUTHENTICATE, Problem::CHALLENGE)]);
-        (
-            self.retry_after_s.map(|it| [(RETRY_AFTER, it)]),
-            challenge,
-            response,
-        )
-            .into_response()
+        (challenge, response).into_response()
     }
 }
 
@@ -183,7 +168,7 @@ impl AppState {
         };
         let (admin, headers) = (&*backend.admin, request.headers());
         let mut principal = authorization::connection_principal(admin, caller, headers);
-        if let Err(error) = authorize(admin, &mut principal, headers, command) {
+        if let Err(error) = authorize(admin, &mut principal, headers, command).await {
             let status = error.status;
             tracing::warn!(from = %caller.address, command = alias, %status, "admin command refused");
             return error.response(command);
@@ -246,7 +231,7 @@ impl AppState {
 }
 
 /// Adds the caller's login, and checks that it may use the command.
-fn authorize(
+async fn authorize(
     admin: &Admin,
     principal: &mut Principal,
     headers: &HeaderMap,
@@ -258,7 +243,9 @@ fn authorize(
         principal.add_token();
         Ok(())
     } else if headers.contains_key(AUTHORIZATION) {
-        authorization::log_in(admin, principal, headers).map_err(CommandError::from_failed_login)
+        authorization::log_in(admin, principal, headers)
+            .await
+            .map_err(CommandError::from_failed_login)
     } else {
         let error = "Auth info is missing for the command";
         Err(CommandError::unauthorized(

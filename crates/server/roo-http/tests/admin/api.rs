@@ -2,11 +2,13 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Instant;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use roo_config::auth::SASL;
 use roo_sasl::jaas::Login;
+use roo_server::security::login_throttle::DELAY;
 use roo_testkit::http::Response;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{SHORT_TIMEOUT, WAIT_TIMEOUT, await_true};
@@ -748,10 +750,11 @@ fn passwords_cannot_be_guessed() {
         assert_refused(&ask("old"), 401, "AUTH_FAILED");
     }
     assert_eq!(ask("right").status, 200);
-    let mut guesses = (0..).map(|guess| ask(&guess.to_string()));
-    let last = guesses.find(|response| response.status != 401).unwrap();
-    assert_refused(&last, 429, "THROTTLED_OP");
-    assert!(last.header("retry-after").is_some());
+    for guess in 0..11 {
+        assert_refused(&ask(&guess.to_string()), 401, "AUTH_FAILED");
+    }
+    let began = Instant::now();
+    assert_eq!(ask("right").status, 200);
     let opened = Socket::open(&server).call(&json!({"login": "ann:right"}));
-    assert_eq!(opened["error"]["code"], "THROTTLED_OP");
+    assert!(opened["error"].is_null() && began.elapsed() >= 2 * DELAY);
 }

@@ -1,10 +1,12 @@
 //! Commands that need a login.
 
 use std::fs;
+use std::time::Instant;
 
 use roo_config::audit::OnFailure;
 use roo_config::auth::DigestAlgorithm;
 use roo_proto::op_code;
+use roo_server::security::login_throttle::DELAY;
 use roo_testkit::http::Response;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::await_true;
@@ -330,8 +332,12 @@ fn digest_passwords_cannot_be_guessed_on_any_port() {
     ];
     for (way, is_answered) in ways.into_iter().enumerate() {
         let server = start();
-        let is_stopped = (0..1_000).any(|guess| !is_answered(&server, &format!("super:{guess}")));
-        assert!(is_stopped, "{way}");
+        let began = Instant::now();
+        assert!(
+            (0..13).all(|guess| is_answered(&server, &format!("super:{guess}"))),
+            "{way}"
+        );
+        assert!(began.elapsed() >= DELAY, "{way}");
         assert!(is_answered(&server, "ann:secret"), "{way}");
     }
 }

@@ -1,4 +1,4 @@
-//! Turns credentials into identities, on every port. All passwords pass the
+//! Turns credentials into identities, over HTTP. All passwords pass the
 //! [`LoginThrottle`](crate::security::login_throttle::LoginThrottle).
 
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use roo_base::limits;
 use roo_config::auth::AuthSettings;
 use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
-use roo_proto::jute;
+
 use roo_telemetry::audit::request;
 use roo_telemetry::counters::Counters;
 use sha2::{Digest, Sha256};
@@ -26,55 +26,51 @@ pub struct Authenticator<'a> {
 }
 
 impl Authenticator<'_> {
-    /// Checks the scheme and credentials of an `addauth` request, and returns the resulting
-    /// identities. The caller must limit their size.
-    ///
-    /// # Errors
-    /// If the credentials are invalid, or the login throttle rejects the attempt.
-    pub(crate) fn login_with_scheme(
-        &self,
-        scheme: Option<&str>,
-        data: Option<&[u8]>,
-    ) -> Result<Vec<Id>, Denied> {
-        let ids = auth::authenticate(scheme, data, self.address, self.settings);
-        let ids = ids.ok_or(Denied::WrongCredentials)?;
-        if let (Some("digest"), Some(data)) = (scheme, data) {
-            let throttle = &self.shared.clients.login_throttle;
-            throttle.check_digest(self.address, &jute::decode_utf8(data), Instant::now())?;
-        }
-        Ok(ids)
-    }
-
     /// Returns the identities for a `digest` login over HTTP. `login` is `USER:PASSWORD`.
     ///
     /// # Errors
-    /// If the login is too long or invalid, or the login throttle rejects the attempt.
-    pub fn login_with_digest(&self, login: &str) -> Result<Vec<Id>, Denied> {
+    /// If the login is too long or invalid.
+    pub async fn login_with_digest(&self, login: &str) -> Result<Vec<Id>, Denied> {
         if login.len() > limits::LOGIN_BYTES {
             Counters::inc(&self.shared.stats.counters.login);
             return Err(Denied::TooLong);
         }
-        self.login_with_scheme(Some("digest"), Some(login.as_bytes()))
+        let throttle = &self.shared.clients.login_throttle;
+        if throttle.record_digest(self.address, login, Instant::now()) {
+            throttle.delay().await;
+        }
+        auth::authenticate(
+            Some("digest"),
+            Some(login.as_bytes()),
+            self.address,
+            self.settings,
+        )
+        .ok_or(Denied::WrongCredentials)
     }
 
     /// Checks a password against the JAAS file, and returns the user's identities.
     ///
     /// # Errors
-    /// If the user or the password is wrong, or the login throttle rejects the attempt.
-    pub fn login_as_jaas_user(&self, user: &str, password: &str) -> Result<Vec<Id>, Denied> {
+    /// If the user or the password is wrong.
+    pub async fn login_as_jaas_user(&self, user: &str, password: &str) -> Result<Vec<Id>, Denied> {
         let expected = self.settings.login.as_ref();
         let expected = expected.and_then(|login| login.users.password(user));
         // Comparing hashes takes the same time for all wrong passwords.
         let is_correct =
             expected.is_some_and(|expected| Sha256::digest(expected) == Sha256::digest(password));
         let throttle = &self.shared.clients.login_throttle;
-        throttle.check(
+        if throttle.record(
             self.address,
             user,
             Some(password),
             is_correct,
             Instant::now(),
-        )?;
+        ) {
+            throttle.delay().await;
+        }
+        if !is_correct {
+            return Err(Denied::WrongCredentials);
+        }
         Ok(auth::sasl_ids(user, self.settings))
     }
 
@@ -82,13 +78,13 @@ impl Authenticator<'_> {
     /// against the JAAS file if the server has one, and is treated as a `digest` login otherwise.
     ///
     /// # Errors
-    /// If the login is invalid, or the login throttle rejects the attempt.
-    pub fn login_with_password(&self, login: &str) -> Result<Vec<Id>, Denied> {
+    /// If the login is invalid.
+    pub async fn login_with_password(&self, login: &str) -> Result<Vec<Id>, Denied> {
         if self.settings.login.is_none() {
-            return self.login_with_digest(login);
+            return self.login_with_digest(login).await;
         }
         let (user, password) = login.split_once(':').ok_or(Denied::WrongCredentials)?;
-        self.login_as_jaas_user(user, password)
+        self.login_as_jaas_user(user, password).await
     }
 
     /// Counts a failed login on the admin port, and writes its audit line.
@@ -102,7 +98,6 @@ impl Authenticator<'_> {
         let reason = match denied {
             Denied::WrongCredentials => "wrong login on the admin port",
             Denied::TooLong => "too long a login on the admin port",
-            Denied::TooManyAttempts(_) => "too many logins on the admin port",
         };
         if let Some(audit) = self.shared.audit() {
             audit.log_denied(&client, "authenticate", reason);

@@ -188,7 +188,7 @@ const fn may_watch(op: i32) -> bool {
 }
 
 /// The maximum delay for a request of this connection.
-fn longest_wait_ms(conn: &Connection) -> u64 {
+pub(super) fn longest_wait_ms(conn: &Connection) -> u64 {
     let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
     (u64::try_from(timeout_ms).unwrap_or(0) / 3).min(limits::MAX_THROTTLE_DELAY_MS)
 }

@@ -21,6 +21,7 @@ use roo_telemetry::stats::ConnectionStats;
 
 use crate::client::admission::Membership;
 use crate::client::dialect::Dialect;
+use crate::client::login::HeldLogin;
 use crate::client::shared_output::SharedOutput;
 use crate::client::stream::Stream;
 use crate::client::transport::Transport;
@@ -139,6 +140,7 @@ pub(crate) struct Connection {
     pub dialect: Option<Box<Dialect>>,
     /// The state of the client's SASL login. A connection gets only one attempt.
     pub login: Option<Box<ServerExchange>>,
+    pub held_login: Option<HeldLogin>,
 }
 
 impl Connection {
@@ -191,6 +193,7 @@ impl Connection {
             speaks_keeper: false,
             dialect: None,
             login: None,
+            held_login: None,
         }
     }
 

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use roo_base::caller::Denied;
 use roo_base::limits;
 use roo_config::auth::{ENSEMBLE, X509};
 use roo_proto::acl::Id;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{WallTime, Zxid};
+use roo_proto::ids::{Time, WallTime, Zxid};
 use roo_proto::jute;
 use roo_proto::reply;
 use roo_proto::request::{self, Request, RequestHeader};
@@ -18,17 +17,26 @@ use roo_sasl::{SaslError, SaslServer, ServerExchange, Step};
 use roo_telemetry::audit::line::truncate;
 use roo_telemetry::counters::Counters;
 
-use crate::access::login::Authenticator;
+use crate::client::admission::longest_wait_ms;
 use crate::client::connection::{Connection, Phase};
 use crate::client::serving::Round;
 use crate::client::work_budget;
 use crate::security::auth::{self, EnsembleCheck};
+use crate::security::login_throttle;
 
 /// A factor for the scheduling cost of adding an identity, which copies and sorts all identities of
 /// the connection.
 const AUTH_WORK: usize = 16;
 /// The scheduling cost of checking a password, in work units of about 10 ns.
 const PASSWORD_WORK: usize = 500;
+
+/// A throttled login. Its packet stays at the front of the input, and is served again at `until`.
+#[derive(Debug)]
+pub(crate) struct HeldLogin {
+    pub until: Time,
+    /// The result of a SASL step, which can't be repeated.
+    step: Option<Box<Result<Step, SaslError>>>,
+}
 
 impl Round<'_> {
     /// Adds an identity immediately, even while requests are in flight.
@@ -38,6 +46,7 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
         body: &[u8],
+        held: Option<HeldLogin>,
     ) {
         let decoded = request::decode(header.op, body, self.config.max_record_bytes());
         let Ok(Request::Auth { scheme, data }) = decoded else {
@@ -61,22 +70,22 @@ impl Round<'_> {
                 }
             }
         }
+        let throttle = &self.shared.clients.login_throttle;
+        if let (None, Some("digest"), Some(data)) = (held, scheme, data)
+            && throttle.record_digest(conn.peer.ip(), &jute::decode_utf8(data), Instant::now())
+        {
+            return self.hold_login(slot, conn, None);
+        }
         // The TLS handshake has already verified the certificate.
         let is_verified = scheme == Some(X509) && conn.ids.iter().any(|id| id.scheme == X509);
         let authenticated = if is_verified {
-            Ok(Vec::new())
+            Some(Vec::new())
         } else {
-            let authenticator = Authenticator {
-                shared: self.shared,
-                settings,
-                address: conn.peer.ip(),
-            };
-            authenticator.login_with_scheme(scheme, data)
+            auth::authenticate(scheme, data, conn.peer.ip(), settings)
         };
         let code = match authenticated {
-            Ok(ids) => self.add_ids(slot, conn, ids),
-            Err(Denied::TooManyAttempts(_)) => return self.drop_throttled(conn),
-            Err(Denied::WrongCredentials | Denied::TooLong) => {
+            Some(ids) => self.add_ids(slot, conn, ids),
+            None => {
                 Counters::inc(&self.shared.stats.counters.auth_failed_count);
                 let scheme = truncate_for_log(scheme.unwrap_or("null"));
                 tracing::warn!(peer = %conn.peer, scheme, "authentication failed");
@@ -91,13 +100,22 @@ impl Round<'_> {
         }
     }
 
-    /// Closes a connection without revealing whether its password was right. No error code is sent,
-    /// because the client would give up instead of retrying later.
+    /// Holds back the result of a login, but not so long that the client gives up.
     // Compat: C-241 Apache doesn't limit password attempts.
-    fn drop_throttled(&self, conn: &mut Connection) {
-        Counters::inc(&self.shared.stats.counters.auth_failed_count);
-        self.audit_denied(conn, "too many different passwords");
-        conn.phase = Phase::Dead;
+    fn hold_login(
+        &mut self,
+        slot: u32,
+        conn: &mut Connection,
+        step: Option<Box<Result<Step, SaslError>>>,
+    ) {
+        let longest = Duration::from_millis(longest_wait_ms(conn));
+        let until = self.now.after(login_throttle::DELAY.min(longest));
+        conn.held_login = Some(HeldLogin { until, step });
+        self.delays
+            .connections
+            .insert((until, slot as usize, conn.generation));
+        // Pings wait behind the login.
+        self.io.touch(slot, self.now);
     }
 
     /// Reports a SASL step that has checked a password to the login throttle. Returns whether the
@@ -109,8 +127,7 @@ impl Round<'_> {
             Ok(Step::Continue(_)) | Err(_) => return false,
         };
         let throttle = &self.shared.clients.login_throttle;
-        let checked = throttle.check(conn.peer.ip(), user, None, is_right, Instant::now());
-        matches!(checked, Err(Denied::TooManyAttempts(_)))
+        throttle.record(conn.peer.ip(), user, None, is_right, Instant::now())
     }
 
     /// Adds proven identities to a connection, unless it already has too many.
@@ -141,6 +158,7 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
         body: &[u8],
+        held: Option<HeldLogin>,
     ) {
         let decoded = request::decode(header.op, body, self.config.max_record_bytes());
         let Ok(Request::Sasl { token }) = decoded else {
@@ -154,10 +172,16 @@ impl Round<'_> {
             Some(server) => {
                 self.work += PASSWORD_WORK;
                 let now = self.shared.clock.wall();
-                let step = advance_sasl_exchange(server, conn, token, now);
-                if self.is_throttled(conn, &step) {
-                    return self.drop_throttled(conn);
-                }
+                let step = match held.and_then(|it| it.step) {
+                    Some(step) => *step,
+                    None => {
+                        let step = advance_sasl_exchange(server, conn, token, now);
+                        if self.is_throttled(conn, &step) {
+                            return self.hold_login(slot, conn, Some(Box::new(step)));
+                        }
+                        step
+                    }
+                };
                 match step {
                     Ok(Step::Continue(token)) => (ErrorCode::OK, Some(token)),
                     Ok(Step::Done { token, identity }) => {

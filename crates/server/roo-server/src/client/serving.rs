@@ -522,18 +522,32 @@ impl Round<'_> {
         header: RequestHeader,
         body: &[u8],
     ) -> Progress {
-        if self.has_slow_reader(conn) {
+        let is_held = conn
+            .held_login
+            .as_ref()
+            .is_some_and(|it| self.now < it.until);
+        if is_held {
             return Progress::Pending;
         }
-        if !conn.budget.has_partial_request() {
-            self.count_received(conn);
+        let held = conn.held_login.take();
+        if held.is_none() {
+            if self.has_slow_reader(conn) {
+                return Progress::Pending;
+            }
+            if !conn.budget.has_partial_request() {
+                self.count_received(conn);
+            }
         }
         if header.op == op_code::AUTH {
-            self.auth(slot, conn, header, body);
+            self.auth(slot, conn, header, body, held);
         } else {
-            self.sasl(slot, conn, header, body);
+            self.sasl(slot, conn, header, body, held);
         }
-        Progress::Done
+        if conn.held_login.is_some() {
+            Progress::Pending
+        } else {
+            Progress::Done
+        }
     }
 
     /// Refuses a request of a client that hasn't authenticated, and closes its connection.

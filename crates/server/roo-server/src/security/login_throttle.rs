@@ -1,7 +1,8 @@
 //! Limits how fast a caller can try passwords, on all ports together.
 //!
-//! Attempts count for each address and user name, so that a program with a wrong password doesn't
-//! lock out the others on its machine.
+//! After many wrong passwords for a user from one address, the result of each login of that user from
+//! there is held back for [`DELAY`]. The right password waits as well, or a guesser wouldn't have to
+//! wait for a result. No login is ever refused for this reason.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -9,9 +10,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use roo_base::caller::{Denied, network};
+use roo_base::caller::network;
 use roo_base::clock::Clock;
 use roo_base::log_limiter::LogLimiter;
+use tokio::sync::Semaphore;
 
 /// The maximum number of addresses whose login attempts are tracked.
 const MAX_ADDRESSES: usize = 1_000;
@@ -20,15 +22,18 @@ const MAX_ADDRESSES: usize = 1_000;
 /// hash.
 const MAX_FIRST_DIGESTS: usize = 50_000;
 
-/// Attempts that are allowed at once.
+/// How long the result of a throttled login is held back.
+pub const DELAY: Duration = Duration::from_secs(1);
+/// How many logins over HTTP wait at once. On the client port, `maxClientCnxns` limits that.
+const HTTP_WAITERS: usize = 60;
+
+/// Wrong passwords that cause no delay.
 const BURST: u32 = 10;
-/// After the burst is used up, one attempt is allowed per interval.
+/// One wrong password is forgotten per interval.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(6);
 /// User names are hashed into this many groups, each with its own limit. That bounds the memory,
 /// and how many passwords an address can try with different names. It also hides which names exist.
 const GROUPS: u32 = 64;
-/// An extra group that counts all logins to the console, whether or not they succeed.
-const CONSOLE_GROUP: u32 = GROUPS;
 
 /// The recent attempts to log in.
 #[derive(Debug)]
@@ -36,6 +41,7 @@ pub struct LoginThrottle {
     is_enabled: bool,
     attempts: Mutex<LoginAttempts>,
     hasher: RandomState,
+    http_waiters: Semaphore,
 }
 
 #[derive(Debug, Default)]
@@ -77,63 +83,52 @@ impl LoginThrottle {
             is_enabled,
             attempts: Mutex::default(),
             hasher: RandomState::new(),
+            http_waiters: Semaphore::new(HTTP_WAITERS),
         }
     }
 
-    /// Counts a login to the web console. Successful ones count too, because the console can only
-    /// hold a limited number of logins.
-    ///
-    /// # Errors
-    /// If the address has logged in too often.
-    pub fn count_console(&self, address: IpAddr, now: Instant) -> Result<(), Denied> {
-        let mut attempts = self.attempts.lock();
-        let refilled_at = attempts.check_attempt(address, CONSOLE_GROUP, now);
-        let refilled_at = refilled_at.map_err(Denied::TooManyAttempts)?;
-        let recent = attempts.recent(address, now);
-        recent.refilled_at.insert(CONSOLE_GROUP, refilled_at);
-        Ok(())
+    /// Holds back the result of a throttled login over HTTP.
+    pub async fn delay(&self) {
+        let _permit = self.http_waiters.acquire().await;
+        tokio::time::sleep(DELAY).await;
     }
 
-    /// Throttles a login whose password the server has verified, with the result `is_right`. Only
-    /// wrong passwords count, and each one only once, so that a program that retries an outdated
-    /// password locks nobody out. With SASL, `password` is `None`, and every failure counts.
-    ///
-    /// # Errors
-    /// If the password is wrong. After too many wrong ones, also if it's right.
-    pub fn check(
+    /// Records a login whose password the server has verified, and returns whether it's throttled. Each
+    /// wrong password counts only once. With SASL, `password` is `None`, and every failure counts.
+    pub fn record(
         &self,
         address: IpAddr,
         user: &str,
         password: Option<&str>,
         is_right: bool,
         now: Instant,
-    ) -> Result<(), Denied> {
-        let outcome = is_right.then_some(()).ok_or(Denied::WrongCredentials);
+    ) -> bool {
         if !self.is_enabled {
-            return outcome;
+            return false;
         }
         let hash = password.map(|password| self.hasher.hash_one((user, password)));
         let mut attempts = self.attempts.lock();
-        if hash.is_some_and(|hash| attempts.recent(address, now).counted.contains(&hash)) {
-            return outcome;
+        let recent = attempts.recent(address, now);
+        let refilled_at = recent
+            .refilled_at
+            .get(&group(user))
+            .map_or(now, |at| now.max(*at));
+        let is_throttled = refilled_at > now + ATTEMPT_INTERVAL * (BURST - 1);
+        if !is_right && !hash.is_some_and(|hash| recent.counted.contains(&hash)) {
+            // The cap ends the delays a minute after the last guess.
+            let cap = now + ATTEMPT_INTERVAL * 2 * BURST;
+            recent.add(user, cap.min(refilled_at + ATTEMPT_INTERVAL), hash);
         }
-        let refilled_at = attempts.check_guess(address, user, now)?;
-        if !is_right {
-            attempts.recent(address, now).add(user, refilled_at, hash);
+        if is_throttled && attempts.warning.is_due(attempts.clock.now()) {
+            tracing::warn!(%address, "delayed a login after many wrong passwords; if nobody is guessing them, correct the client");
         }
-        outcome
+        is_throttled
     }
 
-    /// Throttles a `digest` login, given as `USER:PASSWORD`. The server can't tell whether the
-    /// password is right, since only ACLs contain its hash. So every password counts that differs
+    /// Like [`Self::record`], for a `digest` login given as `USER:PASSWORD`. The server can't tell whether
+    /// the password is right, since only ACLs contain its hash. So every password counts that differs
     /// from the first one for this user and address.
-    ///
-    /// # Errors
-    /// If too many different passwords were tried.
-    pub fn check_digest(&self, address: IpAddr, login: &str, now: Instant) -> Result<(), Denied> {
-        if !self.is_enabled {
-            return Ok(());
-        }
+    pub fn record_digest(&self, address: IpAddr, login: &str, now: Instant) -> bool {
         let user = login.split(':').next().unwrap_or_default();
         let key = self.hasher.hash_one((address_key(address), user));
         let hash = self.hasher.hash_one(login);
@@ -142,14 +137,8 @@ impl LoginThrottle {
             attempts.first_digests.clear();
         }
         let is_first = *attempts.first_digests.entry(key).or_insert(hash) == hash;
-        if is_first || attempts.recent(address, now).counted.contains(&hash) {
-            return Ok(());
-        }
-        let refilled_at = attempts.check_guess(address, user, now)?;
-        attempts
-            .recent(address, now)
-            .add(user, refilled_at, Some(hash));
-        Ok(())
+        drop(attempts);
+        self.record(address, user, Some(login), is_first, now)
     }
 }
 
@@ -171,43 +160,6 @@ impl LoginAttempts {
         }
         addresses.entry(key).or_default()
     }
-
-    /// Checks whether a group allows another attempt, without recording it. Returns the group's new
-    /// `refilled_at`, or as the error how long the attempt must wait.
-    fn check_attempt(
-        &mut self,
-        address: IpAddr,
-        group: u32,
-        now: Instant,
-    ) -> Result<Instant, Duration> {
-        let before = self.recent(address, now).refilled_at.get(&group);
-        let refilled_at = before.map_or(now, |at| now.max(*at)) + ATTEMPT_INTERVAL;
-        let wait = refilled_at.saturating_duration_since(now + ATTEMPT_INTERVAL * BURST);
-        if wait.is_zero() {
-            Ok(refilled_at)
-        } else {
-            Err(wait)
-        }
-    }
-
-    /// Checks whether another password may be tried for `user`, and returns the new `refilled_at`
-    /// of the user's group. Logs a warning if not.
-    fn check_guess(
-        &mut self,
-        address: IpAddr,
-        user: &str,
-        now: Instant,
-    ) -> Result<Instant, Denied> {
-        let next = self.check_attempt(address, group(user), now);
-        if next.is_err() && self.warning.is_due(self.clock.now()) {
-            tracing::warn!(
-                %address,
-                "refused a login after too many different passwords; if nobody is guessing them, \
-                 correct the client, or set loginThrottle.enabled=false"
-            );
-        }
-        next.map_err(Denied::TooManyAttempts)
-    }
 }
 
 impl RecentFailures {
@@ -224,110 +176,58 @@ impl RecentFailures {
 mod tests {
     use super::*;
 
-    fn address(text: &str) -> IpAddr {
-        text.parse().unwrap()
-    }
-
-    #[test]
-    fn an_address_must_wait_after_many_attempts() {
-        let (attempts, now) = (LoginThrottle::new(true), Instant::now());
-        let tries = |from: &str, now| attempts.count_console(address(from), now);
-        for _ in 0..BURST {
-            assert_eq!(tries("2001:db8::1", now), Ok(()));
-        }
-        assert_eq!(
-            tries("2001:db8::2", now),
-            Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
-        );
-        assert_eq!(tries("10.0.0.1", now), Ok(()));
-        let later = now + ATTEMPT_INTERVAL;
-        assert_eq!(tries("2001:db8::1", later), Ok(()));
-        assert_eq!(
-            tries("2001:db8::1", later),
-            Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
-        );
-        for _ in 0..BURST {
-            assert_eq!(tries("2001:db8::1", now + ATTEMPT_INTERVAL * 12), Ok(()));
-        }
-    }
+    const GUESSER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 
     #[test]
     fn only_different_wrong_passwords_count() {
-        let (attempts, now) = (LoginThrottle::new(true), Instant::now());
-        let check = |login: &str, now| {
-            let is_right = login == "right";
-            attempts.check(address("10.0.0.1"), "ann", Some(login), is_right, now)
+        let (throttle, now) = (LoginThrottle::new(true), Instant::now());
+        let waits = |password: &str, now| {
+            throttle.record(GUESSER, "ann", Some(password), password == "right", now)
         };
-        for _ in 0..100 {
-            assert_eq!(check("old", now), Err(Denied::WrongCredentials));
-            assert_eq!(check("right", now), Ok(()));
-        }
-        for guess in 1..BURST {
-            assert_eq!(
-                check(&guess.to_string(), now),
-                Err(Denied::WrongCredentials)
-            );
-        }
-        for login in ["another", "right"] {
-            assert_eq!(
-                check(login, now),
-                Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
-            );
-        }
-        let other = attempts.check(address("10.0.0.1"), "bob", None, true, now);
-        assert_eq!(other, Ok(()));
-        assert_eq!(check("right", now + ATTEMPT_INTERVAL), Ok(()));
+        assert!((0..100).all(|_| !waits("old", now) && !waits("right", now)));
+        assert_eq!((0..1000).filter(|n| !waits(&n.to_string(), now)).count(), 9);
+        assert!(waits("right", now));
+        assert!(!throttle.record(GUESSER, "bob", None, true, now));
+        assert!(!waits("right", now + ATTEMPT_INTERVAL * 11));
     }
 
     #[test]
     fn digest_logins_count_if_a_name_has_several_passwords() {
         let now = Instant::now();
-        let allowed = |throttle: &LoginThrottle, login: fn(u32) -> String| {
-            let check = |n: &u32| throttle.check_digest(address("10.0.0.1"), &login(*n), now);
-            (0..1000).filter(|n| check(n).is_ok()).count()
+        let prompt = |is_enabled, login: fn(u32) -> String| {
+            let throttle = LoginThrottle::new(is_enabled);
+            (0..1000)
+                .filter(|n| !throttle.record_digest(GUESSER, &login(*n), now))
+                .count()
         };
-        let throttle = LoginThrottle::new(true);
-        assert_eq!(allowed(&throttle, |n| format!("user{n}:{n}")), 1000);
-        assert_eq!(allowed(&throttle, |n| format!("bob:{}", n % 2)), 1000);
-        assert_eq!(allowed(&throttle, |n| format!("ann:{n}")), 11);
-        // Guessing doesn't lock out the program that was there before.
-        assert_eq!(allowed(&throttle, |_| "ann:0".into()), 1000);
-        let off = LoginThrottle::new(false);
-        assert_eq!(allowed(&off, |n| format!("ann:{n}")), 1000);
+        assert_eq!(prompt(true, |n| format!("user{n}:{n}")), 1000);
+        assert_eq!(prompt(true, |n| format!("bob:{}", n % 2)), 1000);
+        assert_eq!(prompt(true, |n| format!("ann:{n}")), 11);
+        assert_eq!(prompt(false, |n| format!("ann:{n}")), 1000);
     }
 
     #[test]
     fn all_loopback_addresses_count_as_one() {
         let (throttle, now) = (LoginThrottle::new(true), Instant::now());
-        let guess = |from, n: u8| throttle.check_digest(from, &format!("super:{n}"), now);
-        let allowed = (1..100).filter(|n| guess([127, 1, 0, *n].into(), *n).is_ok());
-        assert_eq!(allowed.count(), 11);
-        for from in ["::1", "::ffff:127.2.0.1"] {
-            assert_eq!(
-                guess(address(from), 100),
-                Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
-            );
-        }
+        let waits = |from| throttle.record(from, "ann", None, false, now);
+        assert_eq!(
+            (1..100).filter(|n| !waits([127, 1, 0, *n].into())).count(),
+            10
+        );
+        assert!(
+            ["::1", "::ffff:127.2.0.1"]
+                .iter()
+                .all(|it| waits(it.parse().unwrap()))
+        );
     }
 
     #[test]
-    fn crowds_of_addresses_take_limited_memory_and_lock_out_nobody_else() {
+    fn crowds_of_addresses_take_limited_memory_and_delay_nobody_else() {
         let (throttle, now) = (LoginThrottle::new(true), Instant::now());
-        let check = |from, is_right| throttle.check(from, "ann", None, is_right, now);
-        let guesser = address("10.0.0.1");
-        for _ in 0..BURST {
-            assert_eq!(check(guesser, false), Err(Denied::WrongCredentials));
-        }
-        for number in 0..u32::try_from(MAX_ADDRESSES).unwrap() + 100 {
-            let from = Ipv4Addr::from(number).into();
-            assert_eq!(check(from, false), Err(Denied::WrongCredentials));
-        }
-        assert_eq!(check(address("10.0.0.2"), true), Ok(()));
-        assert_eq!(
-            check(guesser, true),
-            Err(Denied::TooManyAttempts(ATTEMPT_INTERVAL))
-        );
-        let remembered = throttle.attempts.lock().addresses.len();
-        assert_eq!(remembered, MAX_ADDRESSES);
+        let waits = |from| throttle.record(from, "ann", None, false, now);
+        assert!((0..BURST).all(|_| !waits(GUESSER)));
+        assert!((0..1_100).all(|n| !waits(Ipv4Addr::from_bits(n).into())));
+        assert!(waits(GUESSER));
+        assert_eq!(throttle.attempts.lock().addresses.len(), MAX_ADDRESSES);
     }
 }

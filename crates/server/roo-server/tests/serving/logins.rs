@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
+use std::time::Instant;
 
 use roo_base::clock::Clock;
 use roo_config::parse::Settings;
@@ -13,6 +14,7 @@ use roo_kerberos::principal::Principal;
 use roo_kerberos::random::Random;
 use roo_proto::op_code;
 use roo_sasl::{ClientExchange, Credentials, Service, Step};
+use roo_server::security::login_throttle::DELAY;
 use roo_server::testing::TestServer;
 use roo_testkit::wait::await_true;
 use roo_testkit::wire::{self, Decoder, Encoder, code, op};
@@ -229,24 +231,17 @@ fn a_failed_login_ends_the_connection() {
 }
 
 #[test]
-fn passwords_cannot_be_guessed() {
+fn guesses_are_slowed_down_but_the_right_password_is_accepted() {
     let (_server, address) = with_users(&[PROVIDER]);
-    let is_answered = |password: String| {
-        let mut client = Client::new(address);
-        let login = credentials("bob", &password);
-        let mut exchange = ClientExchange::digest_md5(Service::CLIENTS, login, [2; 32]);
-        let mut next = |token: &[u8]| match exchange.step(token).unwrap() {
-            Step::Continue(token) => token,
-            Step::Done { .. } => panic!("the server hasn't proved itself yet"),
-        };
-        let token = client.sasl(&next(&[])).1.unwrap();
-        let proof = Encoder::new().buffer(Some(&next(&token)));
-        client.0.send(1, op_code::SASL, &proof.0).unwrap();
-        !client.is_closed()
-    };
-    let answered = (0..1_000).take_while(|guess| is_answered(guess.to_string()));
-    assert!((10..1_000).contains(&answered.count()));
+    let began = Instant::now();
+    for guess in 0..12 {
+        assert_eq!(
+            Client::new(address).log_in("root", &guess.to_string()),
+            code::AUTH_FAILED
+        );
+    }
     assert_eq!(Client::new(address).log_in("root", "rootsecret"), code::OK);
+    assert!(began.elapsed() >= 2 * DELAY);
 }
 
 #[test]

@@ -199,7 +199,9 @@ fn authorize(call: &Call) -> Result<(), Problem> {
 async fn log_in(call: Call, body: Body) -> Result<impl IntoResponse, Problem> {
     let login = call.read_json(body, MAX_LOGIN_BYTES).await?;
     let (sessions, admin) = (&call.state.sessions, &call.backend.admin);
-    let cookie = sessions.log_in(admin, &call.caller, &call.session, &login)?;
+    let cookie = sessions
+        .log_in(admin, &call.caller, &call.session, &login)
+        .await?;
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]))
 }
 

@@ -3,15 +3,17 @@
 //! Every visitor gets a cookie, and a CSRF token derived from it. A request that changes something
 //! must have both: other web sites can make a browser send the cookie, but can't read the token.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hyper::StatusCode;
-use hyper::header::{COOKIE, HeaderMap, HeaderValue, RETRY_AFTER};
+use hyper::header::{COOKIE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use roo_base::caller::Denied;
+use roo_base::caller::{Denied, network};
 use roo_config::auth::SASL;
 use roo_gateway::Problem;
 use roo_kerberos::constant_time_eq;
@@ -39,6 +41,7 @@ type Secret = [u8; 32];
 struct SessionEntry {
     /// The identities from the user's login; empty for an anonymous session.
     ids: Vec<Id>,
+    network: IpAddr,
     expires_at: Instant,
     writing_until: Option<Instant>,
 }
@@ -191,45 +194,54 @@ impl ConsoleSessions {
     }
 
     /// Checks a login, and returns the cookie for it.
-    pub(super) fn log_in(
+    pub(super) async fn log_in(
         &self,
         admin: &Admin,
         caller: &Caller,
         session: &ConsoleSession,
         login: &Login,
     ) -> Result<HeaderValue, Problem> {
-        let throttle = &admin.shared.clients.login_throttle;
-        throttle
-            .count_console(session.principal.address.ip(), Instant::now())
-            .map_err(login_problem)?;
         if is_superuser(admin, login) {
             let text =
                 "The console never acts as the superuser. Log in as another user, or use roo.";
             return Err(Problem::forbidden(text));
         }
-        let ids = verify_login(admin, session, login).map_err(login_problem)?;
+        let ids = verify_login(admin, session, login)
+            .await
+            .map_err(login_problem)?;
         // Issue a fresh cookie, to prevent session fixation.
         let cookie = random()
             .ok_or_else(|| Problem::internal("The server can't generate random numbers."))?;
         self.remove(session);
-        self.insert(&cookie, ids);
+        self.insert(&cookie, ids, session.principal.address.ip());
         Ok(self.set_cookie(caller, &cookie))
     }
 
-    fn insert(&self, cookie: &Secret, ids: Vec<Id>) {
+    fn insert(&self, cookie: &Secret, ids: Vec<Id>, from: IpAddr) {
         let mut entries = self.entries.lock();
         if entries.len() >= MAX_SESSIONS {
-            // Evict anonymous sessions first: anybody can create them by turning on write mode, and
-            // that must not log other users out.
-            let oldest = entries
-                .iter()
-                .min_by_key(|(_, entry)| (!entry.ids.is_empty(), entry.expires_at));
+            // Anybody can create anonymous sessions and invent `digest` users, and that must not log
+            // other users out. So the address with the most sessions loses one.
+            let mut counts: HashMap<IpAddr, usize> = HashMap::new();
+            for entry in entries.values() {
+                *counts.entry(entry.network).or_default() += 1;
+            }
+            let oldest = entries.iter().min_by_key(|(_, entry)| {
+                let is_verified = entry.ids.iter().any(|id| id.scheme == SASL);
+                (
+                    !entry.ids.is_empty(),
+                    is_verified,
+                    Reverse(counts.get(&entry.network)),
+                    entry.expires_at,
+                )
+            });
             if let Some(oldest) = oldest.map(|(cookie, _)| *cookie) {
                 entries.remove(&oldest);
             }
         }
         let new = SessionEntry {
             ids,
+            network: network(from),
             expires_at: Instant::now() + self.login_duration,
             writing_until: None,
         };
@@ -244,7 +256,7 @@ impl ConsoleSessions {
     pub(super) fn set_write_mode(&self, session: &ConsoleSession, on: bool) -> Option<i64> {
         let hashed = hash(&[&session.cookie]);
         if on && !self.entries.lock().contains_key(&hashed) {
-            self.insert(&session.cookie, Vec::new());
+            self.insert(&session.cookie, Vec::new(), session.principal.address.ip());
         }
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get_mut(&hashed) {
@@ -264,10 +276,6 @@ fn login_problem(denied: Denied) -> Problem {
         Denied::TooLong => {
             Problem::bad_request("The user and the password are longer than 16 KiB.")
         }
-        Denied::TooManyAttempts(wait) => {
-            let text = "There were too many attempts to log in. Wait a minute, then try again.";
-            Problem::throttled(text).with_header(RETRY_AFTER, (wait.as_secs() + 1).into())
-        }
     }
 }
 
@@ -285,13 +293,23 @@ fn is_superuser(admin: &Admin, login: &Login) -> bool {
 }
 
 /// Verifies a login's credentials, and returns the user's identities.
-fn verify_login(admin: &Admin, session: &ConsoleSession, login: &Login) -> Result<Vec<Id>, Denied> {
+async fn verify_login(
+    admin: &Admin,
+    session: &ConsoleSession,
+    login: &Login,
+) -> Result<Vec<Id>, Denied> {
     let authenticator = admin.authenticator(session.principal.address.ip());
     let ids = match login.scheme.as_str() {
         "digest" if !login.user.is_empty() && !login.user.contains(':') => {
-            authenticator.login_with_digest(&format!("{}:{}", login.user, login.password))
+            authenticator
+                .login_with_digest(&format!("{}:{}", login.user, login.password))
+                .await
         }
-        SASL => authenticator.login_as_jaas_user(&login.user, &login.password),
+        SASL => {
+            authenticator
+                .login_as_jaas_user(&login.user, &login.password)
+                .await
+        }
         _ => Err(Denied::WrongCredentials),
     };
     ids.inspect_err(|denied| {
@@ -308,9 +326,9 @@ mod tests {
     fn crowds_without_a_login_do_not_end_logins() {
         let sessions = ConsoleSessions::new(1, WRITE_MODE_DURATION);
         let login = Secret::default();
-        sessions.insert(&login, vec![Id::new(SASL, "ann")]);
+        sessions.insert(&login, vec![Id::new(SASL, "ann")], [10, 0, 0, 1].into());
         for _ in 0..=MAX_SESSIONS {
-            sessions.insert(&random().unwrap(), Vec::new());
+            sessions.insert(&random().unwrap(), Vec::new(), [10, 0, 0, 1].into());
         }
         let known = sessions.entries.lock();
         assert_eq!(known.len(), MAX_SESSIONS);

@@ -1,9 +1,12 @@
 //! Logins, and the switch for changes.
 
+use std::time::Instant;
+
 use roo_config::admin::ConsoleMode;
 use roo_config::auth::SASL;
 use roo_proto::op_code;
 use roo_sasl::jaas::Login;
+use roo_server::security::login_throttle::DELAY;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wire;
 use serde_json::json;
@@ -67,9 +70,12 @@ fn passwords_cannot_be_guessed_and_nobody_is_the_superuser() {
     }
     assert_eq!(browser.log_in(SASL, "bob", "right"), 204);
     assert_eq!(browser.get("me")["user"], "sasl:bob");
-    let tries = (0..20).map(|_| browser.log_in(SASL, "bob", "wrong"));
-    let tries: Vec<u16> = tries.collect();
-    assert_eq!((tries[0], tries[19]), (401, 429));
+    for guess in 0..12 {
+        assert_eq!(browser.log_in(SASL, "bob", &guess.to_string()), 401);
+    }
+    let began = Instant::now();
+    assert_eq!(browser.log_in(SASL, "bob", "right"), 204);
+    assert!(began.elapsed() >= DELAY);
 }
 
 #[test]

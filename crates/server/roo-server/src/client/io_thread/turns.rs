@@ -187,6 +187,7 @@ impl Sockets {
                 || conn.write_ticket.is_some()
                 || conn.awaits_input_memory
                 || conn.delayed_until.is_some()
+                || conn.held_login.is_some()
                 || conn.read_index.is_waiting();
             let is_deferred = conn.budget.is_exhausted || conn.budget.is_sending;
             let mut should_requeue = conn.wants_read();
