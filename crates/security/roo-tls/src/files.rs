@@ -27,6 +27,7 @@ pub(crate) struct Files {
 }
 
 /// The unparsed content of a key store or trust store, with its password.
+#[derive(Clone)]
 pub(crate) struct StoreFile {
     pub(crate) settings: StoreSettings,
     pub(crate) role: Role,

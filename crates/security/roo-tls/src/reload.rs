@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 
 use crate::error::{TlsError, Warning};
-use crate::files::Files;
+use crate::files::{Files, StoreFile};
 use crate::settings::{PasswordSource, Side, TlsSettings};
 
 /// When this side's certificate and its chain expire.
@@ -50,6 +50,7 @@ struct State<C> {
     client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     certificate: Option<CertificateDer<'static>>,
     expiry: Option<Expiry>,
+    key_store: Option<StoreFile>,
     fingerprint: [u8; 32],
     /// The fingerprint and error of the last failed reload, so that polling doesn't decrypt the
     /// same invalid files again.
@@ -76,6 +77,7 @@ impl<C> Tls<C> {
             certificate: built.certificate,
             expiry: built.expiry,
             fingerprint: files.fingerprint(),
+            key_store: files.key_store,
             failed_reload: None,
         });
         let tls = Self {
@@ -121,7 +123,17 @@ impl<C> Tls<C> {
     /// used, the old configuration stays, and each call returns the same error until the files
     /// change again. Unchanged files are only read and hashed, not parsed.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let files = Files::read(&self.settings, self.side)?;
+        self.rebuild(Files::read(&self.settings, self.side)?)
+    }
+
+    /// Like [`Self::reload`], but keeps this side's certificate and key.
+    pub fn reload_trust(&self) -> Result<bool, TlsError> {
+        let mut files = Files::read(&self.settings, self.side)?;
+        files.key_store.clone_from(&self.state.read().key_store);
+        self.rebuild(files)
+    }
+
+    fn rebuild(&self, files: Files) -> Result<bool, TlsError> {
         let fingerprint = files.fingerprint();
         {
             let mut state = self.state.write();
@@ -147,6 +159,7 @@ impl<C> Tls<C> {
                     expiry: built.expiry,
                     fingerprint,
                     failed_reload: None,
+                    key_store: files.key_store,
                 };
                 Ok(true)
             }

@@ -2,6 +2,7 @@
 //! authenticate each other.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -124,6 +125,16 @@ impl PeerCertificates {
         self.links.replace(credentials.clone());
         *in_use = (credentials, first_expiry(&self.server, &self.client));
         Ok(true)
+    }
+
+    /// The key store for incoming connections, if its latest certificate doesn't name this server.
+    #[must_use]
+    pub fn rejected_key_store(&self) -> Option<&Path> {
+        let store = self.server.settings().key_store.as_ref()?;
+        self.local_member
+            .check(&self.server)
+            .is_err()
+            .then_some(&store.path)
     }
 
     /// When the first of the certificates in use expires.

@@ -102,3 +102,21 @@ fn the_certificate_and_its_chain_have_their_own_expiry() {
     assert_eq!(expiry.certificate, until(100).to);
     assert_eq!(expiry.chain, until(90).to);
 }
+
+#[test]
+fn trust_can_change_while_the_key_store_stays() {
+    let pki = Pki::new();
+    let server = server(pki.server_settings());
+    let other = Authority::create("Other", valid()).unwrap();
+    let alice = other.client("CN=alice", valid()).unwrap();
+    let alice = client(pki.client_settings(Some(&alice)));
+    pki.write("trust.pem", other.certificate());
+    pki.write(
+        "server.pem",
+        other.server(&["elsewhere"], valid()).unwrap().key_store(),
+    );
+    assert_eq!(server.reload_trust(), Ok(true));
+    assert!(handshake(&server, &alice, "localhost").is_ok());
+    assert_eq!(server.reload(), Ok(true));
+    assert!(handshake(&server, &alice, "localhost").is_err());
+}

@@ -4,6 +4,7 @@
 //! changes on some volumes of containers.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
@@ -30,14 +31,23 @@ const DAYS_OF_WARNINGS: u64 = 30;
 
 /// The certificates for one purpose, made from files that can change.
 trait Certificates: Send + Sync {
-    /// Reads the files again, and returns whether they have changed.
-    fn reload(&self) -> Result<bool, TlsError>;
+    /// Reads the files again, and returns whether they have changed. The key store `rejected`
+    /// stays out of use.
+    fn reload(&self, rejected: Option<&Path>) -> Result<bool, TlsError>;
+    fn rejected_key_store(&self) -> Option<&Path> {
+        None
+    }
     fn expires_at(&self) -> Option<Expiry>;
 }
 
 impl Certificates for ServerTls {
-    fn reload(&self) -> Result<bool, TlsError> {
-        self.reload()
+    fn reload(&self, rejected: Option<&Path>) -> Result<bool, TlsError> {
+        let own = self.settings().key_store.as_ref();
+        if own.is_some_and(|it| Some(&*it.path) == rejected) {
+            self.reload_trust()
+        } else {
+            self.reload()
+        }
     }
 
     fn expires_at(&self) -> Option<Expiry> {
@@ -46,7 +56,11 @@ impl Certificates for ServerTls {
 }
 
 impl Certificates for PeerCertificates {
-    fn reload(&self) -> Result<bool, TlsError> {
+    fn rejected_key_store(&self) -> Option<&Path> {
+        self.rejected_key_store()
+    }
+
+    fn reload(&self, _: Option<&Path>) -> Result<bool, TlsError> {
         self.reload()
     }
 
@@ -76,7 +90,8 @@ pub fn start(
     let metrics = config.metrics.certificates.clone();
     let metrics =
         metrics.map(|it| WatchedCertificates::new(it, "Prometheus", "metricsProvider.ssl."));
-    let watched: Vec<_> = [clients, peers, admin, metrics]
+    // The peers' certificate comes first, because only it is compared with this server's name.
+    let watched: Vec<_> = [peers, clients, admin, metrics]
         .into_iter()
         .flatten()
         .collect();
@@ -101,13 +116,15 @@ fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<(
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => return,
         };
+        let mut rejected = None;
         for entry in &mut watched {
             if is_requested {
                 entry.last_error = None;
             }
-            if !entry.reload(shared) && entry.last_error.is_none() && is_requested {
+            if !entry.reload(shared, rejected) && entry.last_error.is_none() && is_requested {
                 tracing::info!("the certificates for {} haven't changed", entry.audience);
             }
+            rejected = rejected.or(entry.certificates.rejected_key_store());
         }
     }
 }
@@ -139,9 +156,9 @@ impl WatchedCertificates {
     }
 
     /// Reads the files. Returns whether they have changed and are in use now.
-    fn reload(&mut self, shared: &Shared) -> bool {
+    fn reload(&mut self, shared: &Shared, rejected: Option<&Path>) -> bool {
         let (audience, prefix) = (self.audience, self.prefix);
-        match self.certificates.reload() {
+        match self.certificates.reload(rejected) {
             Ok(has_changed) => {
                 self.last_error = None;
                 if has_changed {
