@@ -5,10 +5,11 @@
 //! The buffer isn't replicated: each server records what it applies. Events and the nodes' content
 //! have separate limits, so that large values don't evict the events that watches need.
 
+mod acl_history;
 pub(crate) mod fingerprints;
 mod ring;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use roo_proto::acl::Acl;
@@ -19,6 +20,7 @@ use roo_proto::stat::Stat;
 
 use crate::acl_table::{AclId, AclTable};
 use crate::tree::{NodeId, Tree};
+use acl_history::AclHistory;
 use fingerprints::Fingerprints;
 use ring::{Ring, Span};
 
@@ -83,9 +85,6 @@ const DEPTHS: usize = 3;
 /// The number of hash buckets per depth in `evicted_by_subtree`. Subtrees can share a bucket.
 const BUCKETS: usize = 256;
 
-/// The approximate memory for an item of [`ChangeBuffer::new_acls`] in bytes.
-const NEW_ACL_BYTES: u64 = 64;
-
 /// The latest changes, numbered consecutively. The buffer is disabled, and takes no memory, until
 /// [`crate::state::State::start_change_buffer`] is called.
 #[derive(Debug, Default)]
@@ -103,11 +102,7 @@ pub struct ChangeBuffer {
     contents: Ring,
     pub(crate) fingerprints: Fingerprints,
     pub(crate) acls: AclTable,
-    /// The number of the latest entry that changed each node's ACL, by the node's czxid and path
-    /// hash.
-    new_acls: BTreeMap<(i64, u32), u64>,
-    /// The keys of `new_acls`, in the order of their entries.
-    acl_changes: VecDeque<(i64, u32)>,
+    pub(crate) acl_history: AclHistory,
     /// Only transactions after this zxid are recorded.
     base: Zxid,
     /// The zxid of the most recently evicted change.
@@ -203,16 +198,6 @@ impl ChangeBuffer {
         self.acls.list(id)
     }
 
-    /// The ACL from the latest buffered ACL change of a node, even if the node has since been
-    /// deleted.
-    pub(crate) fn latest_acl(&self, path: &str, czxid: i64) -> Option<AclId> {
-        if self.new_acls.is_empty() {
-            return None;
-        }
-        let number = self.new_acls.get(&node_key(path, czxid))?;
-        self.entry(*number).map(|entry| entry.acl)
-    }
-
     #[inline]
     pub(crate) fn record(&mut self, tree: &Tree, change: AppliedChange<'_>) {
         if self.is_enabled() && change.zxid > self.base {
@@ -247,12 +232,9 @@ impl ChangeBuffer {
             path,
             content: self.put_content(tree, change),
         };
-        if let (ChangeKind::AclChanged, Some(node)) = (change.kind, change.node) {
-            let key = node_key(change.path, tree.persisted(node).czxid);
-            let number = self.first + self.entries.len() as u64;
-            self.new_acls.insert(key, number);
-            self.acl_changes.push_back(key);
-        }
+        let number = self.first + self.entries.len() as u64;
+        self.acl_history
+            .record(number, &entry, change.path, &self.acls);
         self.entries.push_back(entry);
     }
 
@@ -278,7 +260,7 @@ impl ChangeBuffer {
     }
 
     fn acl_bytes(&self) -> u64 {
-        self.acls.memory() + self.acl_changes.len() as u64 * NEW_ACL_BYTES
+        self.acls.memory() + self.acl_history.memory()
     }
 
     fn evict(&mut self) {
@@ -291,12 +273,7 @@ impl ChangeBuffer {
                 *evicted = entry.zxid;
             }
         }
-        if entry.kind == ChangeKind::AclChanged
-            && let Some(key) = self.acl_changes.pop_front()
-            && self.new_acls.get(&key) == Some(&self.first)
-        {
-            self.new_acls.remove(&key);
-        }
+        self.acl_history.evict(self.first);
         self.acls.release(entry.acl);
         self.acls.release(entry.other_acl);
         self.acls.sweep();
@@ -311,10 +288,6 @@ impl ChangeBuffer {
         }
         self.base = self.base.max(upto);
     }
-}
-
-fn node_key(path: &str, czxid: i64) -> (i64, u32) {
-    (czxid, crc32fast::hash(path.as_bytes()))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use crate::watch::{Modes, WatchTable, WatcherId};
 mod feed;
 mod keeper;
 mod pages;
+mod past_access;
 mod registration;
 pub use feed::{FeedOutcome, serve_feed};
 pub(crate) use keeper::stat_matches;

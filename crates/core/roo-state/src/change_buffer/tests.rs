@@ -207,7 +207,7 @@ fn a_watch_is_only_set_when_its_replay_has_caught_up() {
 }
 
 #[test]
-fn acls_of_the_time_decide_about_events_and_later_ones_about_content_too() {
+fn only_the_name_of_a_node_that_was_protected_later_stays_visible() {
     let mut state = state(1 << 20);
     let secret = CreateTxn {
         data: Some(b"secret".to_vec().into()),
@@ -220,7 +220,7 @@ fn acls_of_the_time_decide_about_events_and_later_ones_about_content_too() {
     delete(&mut state, "/a/b");
     set(&mut state, "/a", b"");
     let events = reconnect(&state, &[], &recursive("/a/b"));
-    assert_eq!(events, ["2 NodeCreated /a/b", "1 reply"]);
+    assert_eq!(events, ["1 reply"]);
     assert_eq!(reconnect(&state, &[owner()], &recursive("/a/b")).len(), 4);
     let seen = |ids: &[Id]| -> Vec<(i64, bool)> {
         let body = ask(&state, ids, Zxid(1), &[], 1 << 20);
@@ -270,7 +270,11 @@ fn acls_take_bounded_memory() {
         apply(&mut state, 0, Txn::SetAcl { path, acl, version });
         assert!(state.change_buffer.acl_bytes() < 13_000);
     }
-    assert_eq!(state.change_buffer.new_acls.len(), 1);
+    let buffer = &state.change_buffer;
+    assert_eq!(
+        buffer.acl_history.memory(),
+        64 * buffer.entries.len() as u64
+    );
 }
 
 #[test]
@@ -358,5 +362,106 @@ fn a_position_at_a_snapshot_is_checked_without_its_time() {
         let other = history(&[(0, 2, time)]);
         assert_eq!(resume(&loaded, &other), expected);
         assert_eq!(resume(&other, &loaded), expected);
+    }
+}
+
+#[test]
+fn past_changes_need_permission_then_and_now_on_all_ancestors() {
+    for steps in [
+        "write close",
+        "write delete close",
+        "write delete close remove",
+        "close write",
+        "close write delete open",
+    ] {
+        let mut state = state(1 << 20);
+        create(&mut state, node("/a/p"), 0);
+        for step in steps.split(' ') {
+            let acl = if step == "open" {
+                [Acl::open()].into()
+            } else {
+                private()
+            };
+            match step {
+                "write" => {
+                    create(&mut state, node("/a/p/hidden"), 0);
+                    set(&mut state, "/a/p/hidden", b"value");
+                }
+                "delete" => delete(&mut state, "/a/p/hidden"),
+                "remove" => delete(&mut state, "/a/p"),
+                _ => {
+                    apply(
+                        &mut state,
+                        0,
+                        Txn::SetAcl {
+                            path: "/a/p".into(),
+                            acl,
+                            version: 1,
+                        },
+                    );
+                }
+            }
+        }
+        for (ids, sees) in [(&[][..], false), (&[owner()], true)] {
+            let feed = |path: &str| {
+                let request = FeedRequest {
+                    path: path.into(),
+                    after: Zxid(1),
+                    resume: &[],
+                    max_bytes: 1 << 20,
+                    fingerprint: None,
+                };
+                String::from_utf8_lossy(&serve(&state, ids, &request)).into_owned()
+            };
+            assert_eq!(feed("/a").contains("hidden"), sees, "{steps}");
+            assert_eq!(
+                reconnect(&state, ids, &recursive("/a"))
+                    .concat()
+                    .contains("hidden"),
+                sees,
+                "{steps}"
+            );
+            // Whoever knows the path of a living node can read it.
+            assert_eq!(
+                feed("/a/p/hidden").contains("value"),
+                sees || !steps.contains("delete"),
+                "{steps}"
+            );
+        }
+    }
+}
+
+#[test]
+fn neither_an_open_parent_nor_a_new_node_reveals_deleted_data() {
+    for is_recreated in [false, true] {
+        let mut state = state(1 << 20);
+        create(&mut state, node("/a/x"), 0);
+        set(&mut state, "/a/x", b"value");
+        delete(&mut state, "/a/x");
+        let (path, acl) = (if is_recreated { "/a" } else { "/" }.into(), private());
+        apply(
+            &mut state,
+            0,
+            Txn::SetAcl {
+                path,
+                acl,
+                version: 1,
+            },
+        );
+        if is_recreated {
+            delete(&mut state, "/a");
+            create(&mut state, node("/a"), 0);
+            create(&mut state, node("/a/x"), 0);
+        }
+        let request = FeedRequest {
+            path: "/a/x".into(),
+            after: Zxid(1),
+            resume: &[],
+            max_bytes: 1 << 20,
+            fingerprint: None,
+        };
+        let sees =
+            |ids: &[Id]| String::from_utf8_lossy(&serve(&state, ids, &request)).contains("value");
+        assert!(sees(&[owner()]) && !sees(&[]), "{is_recreated}");
     }
 }

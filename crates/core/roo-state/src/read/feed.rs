@@ -7,11 +7,11 @@ use roo_proto::acl::{Id, PERM_ADMIN, PERM_READ};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed::{ChangeKind, FeedRequest, Fingerprint, NOW, Status};
 use roo_proto::ids::Zxid;
-use roo_proto::stat::Stat;
+
 use roo_proto::{jute, path, reply};
 
+use super::past_access::PastAccess;
 use super::{put_acl, put_count_at};
-use crate::acl_table::AclId;
 use crate::change_buffer::Entry;
 use crate::state::State;
 
@@ -172,7 +172,7 @@ impl Feed<'_> {
             let path = buffer.path(entry);
             let before = out.len();
             let is_appended = path::is_under(path, &request.path)
-                && self.put_change(request, entry, path, out)?;
+                && self.put_change(request, number, entry, path, out)?;
             let bytes = out.len() - start + (self.zxids.len() + 1) * size_of::<Fingerprint>();
             // The first change is always sent, even if it exceeds `max_bytes`.
             let is_full = is_appended && !self.zxids.is_empty() && bytes > max_bytes;
@@ -195,6 +195,7 @@ impl Feed<'_> {
     fn put_change(
         &mut self,
         request: &FeedRequest<'_>,
+        number: u64,
         entry: &Entry,
         path: &str,
         out: &mut Vec<u8>,
@@ -203,38 +204,44 @@ impl Feed<'_> {
         self.work += 8 * (1 + ids.len());
         let may_read = |acl| state.permits_buffered(acl, PERM_READ, ids);
         let has_other_acl = entry.kind != ChangeKind::DataChanged;
-        if !(may_read(entry.acl) || (has_other_acl && may_read(entry.other_acl))) {
+        let mut access = PastAccess {
+            state,
+            ids,
+            number,
+            work: &mut self.work,
+        };
+        let is_readable = may_read(entry.acl) && access.permits(path, PERM_READ);
+        let is_discoverable = access.may_discover(&request.path, path);
+        // A reader must learn that its root is gone or closed, which `exists` would tell it, too.
+        let has_event = if has_other_acl {
+            (is_discoverable || path == request.path)
+                && (may_read(entry.acl) || may_read(entry.other_acl))
+        } else {
+            is_discoverable && is_readable
+        };
+        if !has_event {
             return Some(false);
         }
         let content = state.change_buffer.content(entry)?;
         jute::put_i64(out, entry.zxid.0);
         out.push(entry.kind as u8);
         jute::put_string(out, path);
-        let node = content.node;
-        let node = node.filter(|(stat, _)| self.permits(entry.acl, PERM_READ, path, stat));
+        let node = content
+            .node
+            .filter(|_| is_readable && is_discoverable && !access.is_closed_since(path));
         jute::put_bool(out, node.is_some());
         if let Some((stat, data)) = node {
             jute::put_buffer(out, data);
             stat.encode(out);
-            let is_admin = self.permits(entry.acl, PERM_ADMIN, path, &stat);
+            let is_admin = state.permits_buffered(entry.acl, PERM_ADMIN, ids)
+                && access.permits(path, PERM_ADMIN);
             put_acl(out, state.change_buffer.acl(entry.acl), is_admin);
         }
-        let parent_path = path::split(path).map_or("/", |(parent, _)| parent);
-        let parent = content.parent.filter(|stat| {
-            path != request.path && self.permits(entry.other_acl, PERM_READ, parent_path, stat)
-        });
+        let parent = content.parent.filter(|_| path != request.path);
         jute::put_bool(out, parent.is_some());
         if let Some(stat) = parent {
             stat.encode(out);
         }
         Some(true)
-    }
-
-    /// Whether the client had a permission at the time of a change, and hasn't lost it since. Nodes
-    /// are often created first and protected later.
-    fn permits(&self, acl: AclId, perms: i32, path: &str, stat: &Stat) -> bool {
-        let permitted = |acl| self.state.permits_buffered(acl, perms, self.ids);
-        let latest = self.state.change_buffer.latest_acl(path, stat.czxid);
-        permitted(acl) && latest.is_none_or(permitted)
     }
 }

@@ -18,6 +18,7 @@ use roo_proto::reply::{self, EventType};
 use roo_proto::request::SetWatches;
 
 use super::feed::{MAX_WORK_PER_STEP, work_of_change};
+use super::past_access::PastAccess;
 use super::{Reader, set_watches};
 use crate::acl_table::AclId;
 use crate::change_buffer::Entry;
@@ -182,9 +183,18 @@ impl Registration {
             }
             let path = buffer.path(entry);
             self.work += 4 * work_of_change(path);
-            for (event, path, acl) in watched.events(entry, path).into_iter().flatten() {
+            for (event, path, acl, root) in watched.events(entry, path).into_iter().flatten() {
                 self.work += 4 * reader.ids.len();
-                if !state.permits_buffered(acl, PERM_READ, reader.ids) {
+                let mut access = PastAccess {
+                    state,
+                    ids: reader.ids,
+                    number,
+                    work: &mut self.work,
+                };
+                let is_visible = state.permits_buffered(acl, PERM_READ, reader.ids)
+                    && (event == EventType::NodeDeleted || access.permits(path, PERM_READ))
+                    && (path == root || access.may_discover(root, path));
+                if !is_visible {
                     continue;
                 }
                 reply::watch_event(out, entry.zxid, event, path);
@@ -268,8 +278,8 @@ const fn one_shots_of(event: EventType) -> Modes {
     }
 }
 
-/// An event, its path, and the ACL in which the client needs read permission to receive it.
-type Event<'p> = (EventType, &'p str, AclId);
+/// An event, its path, the node's ACL at that time, and the path of the nearest watch.
+type Event<'p> = (EventType, &'p str, AclId, &'p str);
 
 /// The persistent watches whose events are being replayed.
 struct Watched<'a> {
@@ -306,20 +316,29 @@ impl<'a> Watched<'a> {
             ChangeKind::AclChanged => return [None, None],
         };
         let lengths = self.lengths.iter().take_while(|len| **len <= path.len());
-        let mut prefixes = lengths.filter_map(|len| path.get(..*len));
-        let is_watched = self.has(path, Modes::PERSISTENT)
-            || prefixes.any(|prefix| {
-                !prefix.is_empty()
-                    && path::is_under(path, prefix)
-                    && self.has(prefix, Modes::RECURSIVE)
-            });
+        let prefixes = lengths.filter_map(|len| path.get(..*len));
+        let roots = prefixes.filter(|prefix| {
+            !prefix.is_empty() && path::is_under(path, prefix) && self.has(prefix, Modes::RECURSIVE)
+        });
+        let root = if self.has(path, Modes::PERSISTENT) {
+            Some(path)
+        } else {
+            roots.last()
+        };
         let parent = path::split(path).map(|(parent, _)| parent);
         let parent = parent.filter(|parent| {
             event != EventType::NodeDataChanged && self.has(parent, Modes::PERSISTENT)
         });
         [
-            is_watched.then_some((event, path, entry.acl)),
-            parent.map(|parent| (EventType::NodeChildrenChanged, parent, entry.other_acl)),
+            root.map(|root| (event, path, entry.acl, root)),
+            parent.map(|parent| {
+                (
+                    EventType::NodeChildrenChanged,
+                    parent,
+                    entry.other_acl,
+                    parent,
+                )
+            }),
         ]
     }
 }

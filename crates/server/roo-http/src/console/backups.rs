@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use roo_base::limits;
 use roo_proto::acl::{Acl, PERM_READ};
 use roo_proto::ids::WallTime;
+use roo_proto::ids::Zxid;
 use roo_proto::path::is_under;
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
@@ -24,6 +25,7 @@ use serde::Serialize;
 use super::point_in_time::RestoreSource;
 use super::restorable::Restorable;
 use super::trash::parent;
+use super::visibility::ProtectedDeletions;
 use super::{Console, ConsoleError};
 
 /// The maximum number of differences that a comparison reports.
@@ -169,7 +171,24 @@ impl Console {
         source: &RestoreSource,
         path: &str,
     ) -> Result<Comparison, ConsoleError> {
+        let saved_at = match source {
+            RestoreSource::Snapshot(file) => file.zxid,
+            RestoreSource::Moment(state, _) => state.last_zxid(),
+        };
+        let protected = ProtectedDeletions::read(self, principal, |it| {
+            is_under(it, path) || is_under(path, it)
+        });
+        let mut ancestors = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
+        let exists = self.shared.state.read().tree.find(path).is_some();
+        if !exists {
+            self.existence_and_owner(principal, path)?;
+        }
+        if ancestors.any(|it| protected.hides(it, saved_at)) {
+            return Err(ConsoleError::NoPermission);
+        }
         let mut differ = TreeDiffer {
+            protected,
+            saved_at,
             console: self,
             principal,
             subtree_root: path,
@@ -215,6 +234,8 @@ struct TreeDiffer<'s> {
     console: &'s Console,
     principal: &'s Principal,
     subtree_root: &'s str,
+    protected: ProtectedDeletions,
+    saved_at: Zxid,
     rules: Rules,
     hasher: RandomState,
     /// Hashes of the paths in the saved state.
@@ -263,7 +284,11 @@ impl TreeDiffer<'_> {
         let parent_hash = self.hasher.hash_one(parent(path));
         let is_discoverable =
             path == self.subtree_root || self.listable_paths.contains(&parent_hash);
-        if is_ephemeral || !is_discoverable || !node.acl.is_some_and(allows_read) {
+        if is_ephemeral
+            || !is_discoverable
+            || !node.acl.is_some_and(allows_read)
+            || self.protected.hides(path, self.saved_at)
+        {
             return true;
         }
         let kind = {

@@ -1,5 +1,6 @@
 //! The change history of a node for the console: who changed what and when, read from this server's
-//! transaction logs. A change is only shown if the node's ACL at that time let the user read it.
+//! transaction logs. A change is only shown if the node's ACL at that time let the user read it,
+//! and its current or last one does.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -8,6 +9,7 @@ use roo_base::limits;
 use roo_history::changes::{NodeWrite, Operation, for_each_write};
 use roo_proto::acl::{Acl, PERM_READ};
 use roo_proto::ids::Zxid;
+use roo_proto::path::is_under;
 use roo_proto::txn::{self, TxnHeader};
 use roo_server::access::Principal;
 use roo_state::access::permits;
@@ -19,6 +21,7 @@ use serde::Serialize;
 
 use super::clients::Client;
 use super::masks::is_masked;
+use super::visibility::ProtectedDeletions;
 use super::{Console, ConsoleError, tree};
 
 /// The maximum total size of the transaction logs that the console scans, newest first.
@@ -94,6 +97,8 @@ impl Serialize for Position {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct DeletedChild {
     pub name: String,
+    #[serde(skip)]
+    zxid: Zxid,
     #[serde(flatten)]
     pub origin: Origin,
 }
@@ -211,8 +216,14 @@ impl NodeHistory {
             && parent == path.trim_end_matches('/')
         {
             let (name, origin) = (name.to_owned(), header.into());
-            self.deleted
-                .push((DeletedChild { name, origin }, self.is_readable));
+            self.deleted.push((
+                DeletedChild {
+                    name,
+                    origin,
+                    zxid: header.zxid,
+                },
+                self.is_readable,
+            ));
         }
         if self.changes.len().max(self.deleted.len()) >= 2 * MAX_KEPT_CHANGES {
             self.compact();
@@ -357,6 +368,11 @@ impl Console {
             }
         }
         history.fill_unknown_readability(Some(readable_by_default(&history)));
+        let protected = ProtectedDeletions::read(self, principal, |it| is_under(path, it));
+        let is_hidden =
+            |zxid| protected.any_since(zxid) || (!exists && zxid < protected.last_switch);
+        history.changes.retain(|it| !is_hidden(it.header.zxid));
+        history.deleted.retain(|it| !is_hidden(it.0.zxid));
         history
     }
 

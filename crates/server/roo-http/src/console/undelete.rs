@@ -7,6 +7,7 @@ use roo_backup::moment::Moment;
 use roo_history::deletion::RecursiveDelete;
 use roo_proto::acl::PERM_READ;
 use roo_proto::ids::Zxid;
+use roo_proto::path::is_under;
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use super::changes::{MAX_RESTORED_BYTES, too_much_data};
 use super::history::ChangeKind;
 use super::trash::{entry_size, parent, restorable_entry};
+use super::visibility::ProtectedDeletions;
 use super::{Console, ConsoleError};
 
 /// The numbers of nodes that were and weren't restored.
@@ -43,6 +45,10 @@ impl Console {
             return Err(ConsoleError::Exists);
         }
         self.require_parent(root)?;
+        let protected = ProtectedDeletions::read(self, principal, |it| is_under(root, it));
+        if protected.any_since(zxid) || zxid < protected.last_switch {
+            return Err(ConsoleError::NoPermission);
+        }
         let deletion = self.find_deletion(root, zxid).ok_or(ConsoleError::NoNode)?;
         let (mut replay, _guard) = self.replay_to(Moment::Zxid(deletion.zxid_before())).await?;
         let rules = load_settings(&self.config).rules;

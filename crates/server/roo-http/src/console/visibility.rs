@@ -1,12 +1,15 @@
 //! Decides which node names and past changes the console may show to a user: only those that a
 //! client with the same identities could have discovered by listing and watching nodes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
 
 use roo_base::limits;
+use roo_proto::acl::PERM_READ;
 use roo_proto::ids::Zxid;
 use roo_proto::path::is_under;
 use roo_server::access::Principal;
+use roo_state::access::permits;
 use roo_state::state::State;
 use roo_state::tree::NodeId;
 
@@ -95,5 +98,71 @@ impl<'a> ChangeFilter<'a> {
             path != self.root && matches!(kind, ChangeKind::Created | ChangeKind::Deleted);
         all_ancestors(&state, self.root, path, was_readable)
             && (is_visible_in_parent || state.tree.find(path).is_some_and(was_readable))
+    }
+}
+
+/// The deleted nodes whose last ACL didn't let a user read them. Their past stays hidden, and so does
+/// that of their descendants. The change buffer has the same rule for the feed and for watches.
+#[derive(Default)]
+pub(super) struct ProtectedDeletions {
+    /// The latest such deletion, by the hash of the path.
+    deletions: HashMap<u64, Zxid>,
+    hasher: RandomState,
+    /// The latest change of an ACL that let the user in or shut them out.
+    pub(super) last_switch: Zxid,
+    /// There were too many to remember, so everything is hidden.
+    is_full: bool,
+}
+
+impl ProtectedDeletions {
+    /// Reads the logs, for the paths that are `relevant`.
+    pub(super) fn read(
+        console: &Console,
+        principal: &Principal,
+        relevant: impl Fn(&str) -> bool,
+    ) -> Self {
+        let mut found = Self::default();
+        if console.config.skip_acl {
+            return found;
+        }
+        let mut protected = HashSet::new();
+        for log in console.latest_logs().iter().rev() {
+            console.scan_log(log, &mut |header, write| {
+                if found.is_full || !relevant(write.path) {
+                    return;
+                }
+                let hash = found.hasher.hash_one(write.path);
+                let kind = ChangeKind::from(write.operation);
+                let has_switched = match write.acl {
+                    Some(acl) if permits(acl, PERM_READ, &principal.ids) => protected.remove(&hash),
+                    Some(_) => protected.insert(hash),
+                    None => kind == ChangeKind::Deleted && protected.remove(&hash),
+                };
+                match kind {
+                    ChangeKind::Acl if has_switched => found.last_switch = header.zxid,
+                    ChangeKind::Deleted if has_switched => {
+                        found.deletions.insert(hash, header.zxid);
+                    }
+                    _ => {}
+                }
+                found.is_full =
+                    protected.len() + found.deletions.len() > limits::CONSOLE_COMPARED_NODES;
+            });
+        }
+        found
+    }
+
+    /// Whether the node that `path` had at `zxid` is one of them.
+    pub(super) fn hides(&self, path: &str, zxid: Zxid) -> bool {
+        self.is_full
+            || self
+                .deletions
+                .get(&self.hasher.hash_one(path))
+                .is_some_and(|it| *it >= zxid)
+    }
+
+    /// Whether any of them was deleted at or after `zxid`.
+    pub(super) fn any_since(&self, zxid: Zxid) -> bool {
+        self.is_full || self.deletions.values().any(|it| *it >= zxid)
     }
 }

@@ -339,3 +339,30 @@ fn clients_and_hot_spots_are_listed() {
     assert_eq!(hot["subtrees"][0]["path"], "/hot");
     assert_eq!(hot["subtrees"][0]["bytes"], 3);
 }
+
+#[test]
+fn a_deletion_does_not_reveal_what_was_protected() {
+    let owner = roo_server::security::auth::digest_id("ann:secret", DigestAlgorithm::Sha1);
+    for protected in ["/a", "/a/b"] {
+        let (server, mut client) = setup();
+        client.create("/a", b"").unwrap();
+        client.create("/a/b", b"hers").unwrap();
+        let acl = wire::set_acl(protected, &[(31, "digest", &owner), (8, "world", "anyone")]);
+        for (op, body) in [
+            (op_code::SET_ACL, acl),
+            (op_code::DELETE, delete("/a/b")),
+            (op_code::DELETE, delete("/a")),
+        ] {
+            assert_eq!(client.call(1, op, &body).unwrap().error, 0);
+        }
+        let mut browser = Browser::open(&server);
+        assert_eq!(browser.get("node?path=/a/b")["history"], json!([]));
+        browser.log_in("digest", "ann", "secret");
+        assert!(
+            browser
+                .get("node?path=/a/b")
+                .to_string()
+                .contains("aGVycw==")
+        );
+    }
+}

@@ -1,0 +1,82 @@
+//! Who may see a past change. A permission counts if the client had it then and has it now; for a
+//! deleted node, "now" is its last ACL. The client needs it on the node, and must be able to list the
+//! ancestors up to the path that it has named or, if that is gone, up to the nearest one that exists.
+
+use roo_proto::acl::{Id, PERM_READ};
+use roo_proto::path;
+
+use crate::state::State;
+
+/// A change with more ancestors to check is only for superusers, because each check reads the path.
+const MAX_ANCESTORS: usize = 256;
+
+/// Checks a client's permissions for one buffered change.
+pub(super) struct PastAccess<'a> {
+    pub(super) state: &'a State,
+    pub(super) ids: &'a [Id],
+    /// The number of the change's entry.
+    pub(super) number: u64,
+    /// The caller's count of work, in units of about 10 ns.
+    pub(super) work: &'a mut usize,
+}
+
+impl PastAccess<'_> {
+    /// Whether the client had `perms` on `path` right after the change, and still has them. If a node that
+    /// everybody could read was deleted and created again, its successor's ACL counts.
+    pub(super) fn permits(&mut self, path: &str, perms: i32) -> bool {
+        let (state, ids, buffer) = (self.state, self.ids, &self.state.change_buffer);
+        *self.work += 4 * (1 + ids.len()) + path.len() / 4;
+        let [changed, deleted] = buffer.acl_history.next(path, self.number + 1);
+        let changed = changed.filter(|changed| deleted.is_none_or(|it| *changed < it));
+        let [changed, deleted] = [changed, deleted].map(|it| buffer.entry(it?));
+        changed.is_none_or(|it| state.permits_buffered(it.other_acl, perms, ids))
+            && match deleted {
+                Some(deleted) => state.permits_buffered(deleted.acl, perms, ids),
+                None => state
+                    .tree
+                    .find(path)
+                    .is_none_or(|node| state.permits(state.tree.acl_id(node), perms, ids)),
+            }
+    }
+
+    /// Whether the node that `path` had at the time still exists.
+    fn has_survived(&self, path: &str) -> bool {
+        let (tree, entry) = (
+            &self.state.tree,
+            self.state.change_buffer.entry(self.number),
+        );
+        tree.find(path)
+            .zip(entry)
+            .is_some_and(|(node, entry)| tree.persisted(node).czxid <= entry.zxid.0)
+    }
+
+    /// Whether `path` is deleted, and any ancestor has been closed to the client since. Its owner can no
+    /// longer protect the node itself, so that hides its data, whichever path the client has named.
+    pub(super) fn is_closed_since(&mut self, path: &str) -> bool {
+        let history = &self.state.change_buffer.acl_history;
+        if history.memory() == 0 || self.has_survived(path) {
+            return false;
+        }
+        let ancestors = path
+            .match_indices('/')
+            .filter_map(|(at, _)| path.get(..at.max(1)));
+        ancestors.take(MAX_ANCESTORS).any(|it| {
+            *self.work += it.len() / 4;
+            history.next(it, self.number)[0].is_some() && !self.permits(it, PERM_READ)
+        })
+    }
+
+    /// Whether the client may learn of `path`, if it has named `root`.
+    pub(super) fn may_discover(&mut self, root: &str, mut path: &str) -> bool {
+        for _ in 0..MAX_ANCESTORS {
+            if path.len() <= root.len() && self.has_survived(path) {
+                return true;
+            }
+            path = path::split(path).map_or("/", |(parent, _)| parent);
+            if !self.permits(path, PERM_READ) {
+                return false;
+            }
+        }
+        self.ids.iter().any(|id| id.scheme == "super")
+    }
+}
