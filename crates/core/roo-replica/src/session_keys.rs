@@ -42,6 +42,8 @@ pub struct SessionKeys {
     secrets: Vec<[u8; 32]>,
     /// The kind of new sessions.
     kind: u64,
+    /// Whether every session gets Apache's password when it's resumed, to prepare a rollback.
+    reverts: bool,
 }
 
 impl SessionKeys {
@@ -55,6 +57,7 @@ impl SessionKeys {
             issued: 0,
             secrets: Vec::new(),
             kind: KIND_PLAIN,
+            reverts: false,
         }
     }
 
@@ -67,11 +70,30 @@ impl SessionKeys {
         self
     }
 
-    /// Lets new sessions use the first secret, if there is one.
-    pub(crate) fn use_secret(&mut self) {
-        if !self.secrets.is_empty() {
-            self.kind = KIND_SECRET;
-        }
+    /// Gives Apache's password to every session that is resumed.
+    #[must_use]
+    pub const fn reverting(mut self, reverts: bool) -> Self {
+        self.reverts = reverts;
+        self
+    }
+
+    /// Replaces the secrets; see [`Self::with_secret`].
+    pub(crate) fn set_secrets(&mut self, secrets: &[Vec<u8>], for_new: bool) {
+        let empty = Self {
+            secrets: Vec::new(),
+            kind: KIND_PLAIN,
+            ..*self
+        };
+        *self = secrets
+            .iter()
+            .fold(empty, |keys, secret| keys.with_secret(secret, for_new));
+    }
+
+    /// Whether another server may accept a password that this one doesn't: this one has no secret yet,
+    /// or the other one is [reverting](Self::reverting).
+    pub(crate) fn may_be_valid_elsewhere(&self, session: SessionId, given: Option<&[u8]>) -> bool {
+        session.0.cast_unsigned() & KIND_MASK == KIND_SECRET
+            && (self.secrets.is_empty() || given == Some(&session_password(session)))
     }
 
     /// The id of a new session.
@@ -93,7 +115,7 @@ impl SessionKeys {
     /// based on one.
     fn passwords(&self, session: SessionId) -> impl Iterator<Item = [u8; PASSWORD_SIZE]> {
         let is_plain = session.0.cast_unsigned() & KIND_MASK != KIND_SECRET;
-        let plain = is_plain.then(|| session_password(session));
+        let plain = (is_plain || self.reverts).then(|| session_password(session));
         let secrets = if is_plain { &[][..] } else { &self.secrets };
         let secret = secrets.iter().filter_map(move |secret| {
             let mac = hash(secret, &[&session.0.to_be_bytes()]);

@@ -255,11 +255,12 @@ settings! {
         /// Allows clients to change the ensemble with `reconfig`.
         "reconfigEnabled" => reconfig_enabled: bool = false, flag;
         /// Makes the passwords of new sessions depend on a secret. Otherwise a client can take over
-        /// any session whose id it sees, such as the owner of an ephemeral node. In an ensemble,
-        /// every server needs the same `roo.secret` first. Apache's servers reject such sessions.
+        /// any session whose id it sees, such as the owner of an ephemeral node. Apache's servers
+        /// reject such sessions; `false` gives them Apache's passwords when they reconnect. In an
+        /// ensemble, `true` needs `roo.secret`.
         "secretSessionPasswords".protecting() => secret_session_passwords: Option<bool> = None,
             |text, _| flag(text, true).map(Some),
-            "true once all servers have proved `roo.secret`, and for a standalone server that has created its data";
+            "on once all members run RooKeeper, and for a standalone server that has created its data";
         /// Security keys to ignore, separated by commas: the server starts without the protection
         /// that they ask for, and warns at every start.
         "insecure.ignoreSecurityKeys", "none";

@@ -235,8 +235,8 @@ export default {
     '能读取临时节点的客户端可以接管其所有者的会话',
   'unless you need to be able to roll back to Apache ZooKeeper, {text}': '如果不需要回退到 Apache ZooKeeper，请{text}',
   'set secretSessionPasswords=true and restart the server': '设置 secretSessionPasswords=true 并重启服务器',
-  "give all servers the same roo.secret (see `roo ensemble secret`), remove secretSessionPasswords=false if it's set, and restart them one by one":
-    '为所有服务器配置相同的 roo.secret（见 `roo ensemble secret`），删除 secretSessionPasswords=false（如有），然后逐台重启',
+  "run RooKeeper on all members, and remove secretSessionPasswords=false if it's set":
+    '让所有成员都运行 RooKeeper，并删除 secretSessionPasswords=false（如果已设置）',
   'Existing sessions are kept': '现有会话不受影响',
   "clocks, settings, open files and errors weren't checked: {text}": '未检查时钟、配置、打开的文件和错误：{text}',
   "a server without a leader doesn't accept sessions": '没有 Leader 的服务器不接受会话',
@@ -358,7 +358,6 @@ export default {
   'The console never acts as the superuser': '控制台不会以超级用户身份操作',
   'Log in as another user, or use roo': '请以其他用户登录，或使用 roo',
   'The user or the password is wrong': '用户名或密码错误',
-  'There were too many attempts to log in': '登录尝试次数过多',
   'Wait a minute, then try again': '请等待一分钟后重试',
   'Too many console tabs are open': '打开的控制台标签页过多',
   'Close some, or use another server': '请关闭一些，或使用其他服务器',

@@ -49,6 +49,7 @@ use crate::client::administration::{Call, WordRequest};
 use crate::client::io_thread::{IoThread, WAKE};
 use crate::client::listener::{ClientListener, ClientPorts};
 use crate::replication::history_thread::HistoryThread;
+use crate::replication::key_exchange;
 use crate::replication::member::{self, Peers};
 use crate::replication::peer_inbox::SliceChannel;
 use crate::replication::replica_loop::ReplicaLoop;
@@ -92,6 +93,8 @@ pub struct RunningServer {
     certificates: Option<Sender<()>>,
     /// Ends the housekeeping thread when it's dropped.
     housekeeping: Sender<()>,
+    /// Ends the exchange of session keys when it's dropped.
+    key_exchange: Option<Sender<()>>,
     storage: Arc<Storage>,
     snapshots: SyncSender<SnapshotInput>,
     links: Option<Arc<PeerLinks>>,
@@ -214,7 +217,7 @@ impl BoundServer {
             scrub: Arc::default(),
             salvage: Arc::default(),
             has_digest_mismatch: false.into(),
-            has_secret_passwords: passwords.are_secret,
+            session_secrets: passwords.secrets,
             ensemble: Arc::new(EnsembleView {
                 cluster_id: Arc::clone(&node.cluster_id),
                 is_member: replica.zab().is_some(),
@@ -364,6 +367,7 @@ impl RunningServer {
         self.shared.clients.stop();
         drop(self.certificates);
         drop(self.housekeeping);
+        drop(self.key_exchange);
         drop(self.backup);
         // This waits at most for the snapshot that is being written: without links, queued
         // transfers fail at once, and the thread skips operators' requests. If sending fails, the
@@ -463,6 +467,7 @@ impl Starter {
         let backup = self.backup_thread(&snapshots);
         let backup = backup.start(self.node.has_disk_space, &mut threads)?;
         let server = RunningServer {
+            key_exchange: key_exchange::start(&self.shared, links.as_ref(), &mut threads)?,
             shared: self.shared,
             admin,
             address,

@@ -5,6 +5,7 @@
 //! - [`clients`][]: all connections, with their [`tenants`], `throttle`, `large_writes` and
 //!   [`recent_disconnects`]
 //! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]; `event_filter`: who sees an event
+//! - `session_secrets`: what session passwords are derived from
 //! - [`local`][]: connections inside the process
 //! - [`peer_table`][]: what is known about the other servers
 //! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
@@ -25,6 +26,7 @@ pub mod peer_table;
 pub mod recent_disconnects;
 pub mod sampler;
 pub(crate) mod scrub_state;
+pub(crate) mod session_secrets;
 pub(crate) mod snapshot_publisher;
 pub mod storage_context;
 pub mod tenants;
@@ -64,6 +66,7 @@ use self::clients::Clients;
 use self::inbox::Inbox;
 use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
+use self::session_secrets::SessionSecrets;
 use self::snapshot_publisher::SnapshotPublisher;
 
 /// The data that the threads of a server share. Only the fields that `roo-http` needs are public.
@@ -85,8 +88,7 @@ pub struct Shared {
     pub(crate) salvage: Arc<salvage::Source>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].
     pub(crate) has_digest_mismatch: AtomicBool,
-    /// Whether the passwords of new sessions depend on a secret. It never becomes false again.
-    pub(crate) has_secret_passwords: Arc<AtomicBool>,
+    pub(crate) session_secrets: Arc<SessionSecrets>,
     pub ensemble: Arc<EnsembleView>,
     pub clients: Clients,
     /// `None` on a temporary server, or if the token's file can't be written.

@@ -32,12 +32,14 @@ pub(crate) fn checksum_line(content: &[u8]) -> [u8; CHECKSUM_LEN] {
 }
 
 /// Prepends a checksum line to `text`.
-pub(crate) fn with_checksum(text: &str) -> Vec<u8> {
+#[must_use]
+pub fn with_checksum(text: &str) -> Vec<u8> {
     [&checksum_line(text.as_bytes()), text.as_bytes()].concat()
 }
 
 /// Verifies and strips the line that [`with_checksum`] has added; `None` if the content is damaged.
-pub(crate) fn without_checksum(bytes: &[u8]) -> Option<&str> {
+#[must_use]
+pub fn without_checksum(bytes: &[u8]) -> Option<&str> {
     let (line, text) = bytes.split_at_checked(CHECKSUM_LEN)?;
     str::from_utf8(text)
         .ok()

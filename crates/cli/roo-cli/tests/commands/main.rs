@@ -22,6 +22,7 @@ mod repair;
 mod restored_readers;
 mod security;
 mod server;
+mod session_keys;
 mod shell;
 mod status;
 mod subtrees;

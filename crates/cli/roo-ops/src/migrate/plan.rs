@@ -177,7 +177,9 @@ impl Plan {
         let mut out = String::from(
             "\n## Roll back servers that already run RooKeeper\n\n\
              This works while Apache's program and its settings are still there. Roll back one server \
-             at a time, and run `roo migrate verify` after each.\n",
+             at a time, and run `roo migrate verify` after each.\n\
+             If all servers have run RooKeeper, first set secretSessionPasswords=false on each and restart \
+             them one by one. Otherwise Apache's servers end the sessions that have begun since.\n",
         );
         for step in &self.migrated {
             let [_, rollback] = self.commands(platform, step, service);
@@ -357,7 +359,8 @@ fn closing_section(platform: Platform, service: &str) -> String {
     format!(
         "\n## After the last step\n\n{cleanup}\
          Keep Apache's program and its settings for as long as you may want to go back: roll \
-         back one server at a time, the leader last.\n\
+         back one server at a time, the leader last. To keep all sessions, first restart each server with \
+         secretSessionPasswords=false.\n\
          After that, set peer.apache=false in zoo.cfg on every server and restart them one by one, \
          and protect the port between them with a shared secret: see `roo ensemble secret \
          --help`.\n"

@@ -357,8 +357,7 @@ fn session_passwords(view: &View<'_>) -> Vec<Finding> {
         None => return Vec::new(),
         Some(Role::Standalone) => "set secretSessionPasswords=true and restart the server",
         Some(_) => {
-            "give all servers the same roo.secret (see `roo ensemble secret`), remove \
-             secretSessionPasswords=false if it's set, and restart them one by one"
+            "run RooKeeper on all members, and remove secretSessionPasswords=false if it's set"
         }
     };
     let names = server_names(affected.map(|server| server.name));

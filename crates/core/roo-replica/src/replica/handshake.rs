@@ -1,5 +1,7 @@
 //! Creating, resuming and ending sessions.
 
+use alloc::vec::Vec;
+
 use roo_proto::ids::SessionId;
 use roo_state::state::State;
 
@@ -64,10 +66,12 @@ impl Replica {
         matches!(self.role_state, RoleState::ReadOnly) && self.server.zab.is_some()
     }
 
-    /// Derives the passwords of new sessions from the ensemble's secret. Call this once all servers
-    /// have the secret.
-    pub fn use_secret_passwords(&mut self) {
-        self.server.config.session_keys.use_secret();
+    /// Accepts the passwords that are derived from `secrets`. With `for_new`, new sessions use the first.
+    pub fn set_session_secrets(&mut self, secrets: &[Vec<u8>], for_new: bool) {
+        self.server
+            .config
+            .session_keys
+            .set_secrets(secrets, for_new);
     }
 
     fn create_session(&mut self, mut handshake: Handshake, state: &State) {
@@ -113,13 +117,17 @@ impl Replica {
             return;
         }
         let keys = &server.config.session_keys;
-        if keys.password(session).is_none() && state.sessions().contains_key(&session) {
-            // The password is derived from a secret that this server lacks. Close the connection
-            // instead of reporting an expiry, so that the client tries another server.
+        let knows_password = keys.is_valid_password(session, password);
+        if !knows_password
+            && server.zab.is_some()
+            && keys.may_be_valid_elsewhere(session, password)
+            && state.sessions().contains_key(&session)
+        {
+            // Close the connection instead of reporting an expiry, so that the client tries another server.
             server.close(conn, CloseReason::UnknownSession);
             return;
         }
-        let knows_password = keys.is_valid_password(session, password);
+
         // Compat: C-140 a wrong password doesn't close the older connection.
         if knows_password
             && let Some(Owner::Connection(old)) = tracked.and_then(|tracked| tracked.owner)

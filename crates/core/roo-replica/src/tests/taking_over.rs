@@ -71,7 +71,10 @@ fn a_secret_makes_the_password_independent_of_the_id() {
     let (mut server, session, password) = serving(keys().with_secret(SECRET, true));
     assert_ne!(password, session_password(session));
     knock(&mut server, SECOND, session, &session_password(session));
-    assert_eq!(server.clients.closed, []);
+    assert_eq!(
+        server.clients.closed.pop(),
+        Some((SECOND, CloseReason::UnknownSession))
+    );
     knock(&mut server, SECOND, session, &password);
     assert_eq!(server.clients.closed, [(CONN, CloseReason::SessionMoved)]);
 }

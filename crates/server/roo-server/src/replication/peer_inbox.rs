@@ -232,6 +232,8 @@ impl PeerEvents for PeerInbox {
         spawn_blocking(move || {
             let answer = if salvage::Source::accepts(&query) {
                 salvage_thread::answer(&shared, peer, &query)
+            } else if query == super::key_exchange::QUERY {
+                Some(super::key_exchange::respond(&shared))
             } else {
                 forced_recovery::respond(&shared, peer, &query)
                     .or_else(|| Some(shared.console()?.respond(&query)))

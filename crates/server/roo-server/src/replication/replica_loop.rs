@@ -141,8 +141,8 @@ impl ReplicaLoop {
     /// Passes the inputs to the replica. Breaks if the server must stop.
     fn handle(&mut self, batch: &mut Vec<Input>, effects: &mut Vec<Effect>) -> ControlFlow<()> {
         let shared = Arc::clone(&self.shared);
-        if shared.has_secret_passwords.load(Ordering::Relaxed) {
-            self.replica.use_secret_passwords();
+        if let Some((secrets, for_new)) = shared.session_secrets.take_change() {
+            self.replica.set_session_secrets(&secrets, for_new);
         }
         let (inputs, began) = (batch.len(), Instant::now());
         let (now, wall) = (shared.clock.now(), shared.clock.wall());

@@ -4,7 +4,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use roo_config::ServerConfig;
 use roo_config::peer_secret::{self, SECRET_FILE, Secret};
@@ -14,6 +13,8 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::small_file;
 
+use crate::replication::key_exchange;
+use crate::shared::session_secrets::SessionSecrets;
 use crate::start_error::StartError;
 
 /// The file in `dataDir` with a standalone server's secret. It's separate from the ensemble's
@@ -27,11 +28,9 @@ const STANDALONE_ID: i64 = 1;
 
 /// How a server makes the passwords of sessions.
 pub(super) struct SessionPasswords {
-    /// Generates and checks passwords. Passwords derived from any loaded secret are accepted, even
-    /// while new sessions don't use one.
+    /// Generates ids and passwords. It gets its secrets from `secrets`.
     pub(super) keys: SessionKeys,
-    /// Whether new sessions use a secret. This can become true while the server runs.
-    pub(super) are_secret: Arc<AtomicBool>,
+    pub(super) secrets: Arc<SessionSecrets>,
 }
 
 impl SessionPasswords {
@@ -59,34 +58,40 @@ impl SessionPasswords {
             }
             own = peer_secret::read_from(disk, &own_path)?;
         }
-        let are_secret = Arc::new(AtomicBool::new(setting == Some(true)));
+        let (secrets, mut is_usable) = (Arc::<SessionSecrets>::default(), setting == Some(true));
         match (&config.ensemble, trust, setting) {
-            (None, _, None) => are_secret.store(own.is_some(), Ordering::Relaxed),
+            (None, _, None) => is_usable = own.is_some(),
             (Some(_), None, Some(true)) => return Err(missing_secret(config).into()),
             (Some(member), Some(trust), None) => {
                 let is_alone = member.ensemble.members.keys().all(|id| *id == member.me);
-                are_secret.store(trust.proven.all || is_alone, Ordering::Relaxed);
-                set_when_all_have_proved(trust, Arc::clone(&are_secret));
+                is_usable = trust.proven.all || is_alone;
+                set_when_all_have_proved(trust, Arc::clone(&secrets));
             }
             _ => {}
         }
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(io::Error::from)?;
         let server_id = config.ensemble.as_ref().map_or(STANDALONE_ID, |e| e.me.0);
-        let use_for_new_sessions = are_secret.load(Ordering::Relaxed);
-        let secrets = shared.iter().chain(&own).flat_map(Secret::keys);
-        let keys = secrets.fold(SessionKeys::new(server_id, seed), |keys, secret| {
-            keys.with_secret(secret, use_for_new_sessions)
+        secrets.update(|it| {
+            it.configured = shared
+                .iter()
+                .chain(&own)
+                .flat_map(Secret::keys)
+                .map(Vec::from)
+                .collect();
+            it.is_configured_usable = is_usable;
+            it.replicated = key_exchange::load(disk, &config.data_dir);
         });
-        Ok(Self { keys, are_secret })
+        let keys = SessionKeys::new(server_id, seed).reverting(setting == Some(false));
+        Ok(Self { keys, secrets })
     }
 }
 
-/// Arranges for `flag` to be set once all servers have proved that they know the shared secret.
-fn set_when_all_have_proved(trust: &mut SecretConfig, flag: Arc<AtomicBool>) {
+/// Arranges to use the shared secret once all servers have proved that they know it.
+fn set_when_all_have_proved(trust: &mut SecretConfig, secrets: Arc<SessionSecrets>) {
     let persist = Arc::clone(&trust.persist);
     trust.persist = Arc::new(move |proven: &ProvenServers| {
-        flag.fetch_or(proven.all, Ordering::Relaxed);
+        secrets.update(|it| it.is_configured_usable |= proven.all);
         persist(proven);
     });
 }
@@ -147,7 +152,7 @@ mod tests {
                     all,
                     ..ProvenServers::default()
                 });
-                passwords.are_secret.load(Ordering::Relaxed)
+                passwords.secrets.are_used()
             });
             assert_eq!(found, expected, "{keys:?}");
         }
@@ -156,7 +161,7 @@ mod tests {
     #[test]
     fn a_member_never_invents_a_secret_that_the_others_lack() {
         let (passwords, _) = member(&[], false).unwrap();
-        assert!(!passwords.are_secret.load(Ordering::Relaxed));
+        assert!(!passwords.secrets.are_used());
         let error = member(&["secretSessionPasswords=true"], false)
             .err()
             .unwrap();

@@ -2,7 +2,6 @@
 //! doctor` and the web console.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use roo_status::responses::Diagnosis;
 
@@ -34,7 +33,7 @@ impl Admin {
             backup_failure: failure.map(|failure| failure.why),
             problems: shared.problems.all(),
             settings: settings.collect(),
-            has_open_session_passwords: !shared.has_secret_passwords.load(Ordering::Relaxed),
+            has_open_session_passwords: !shared.session_secrets.are_used(),
             open_files: open_files as u64,
             max_open_files: limit.current.unwrap_or(u64::MAX),
             // Read the clock last, so that the value is as fresh as possible for the client.

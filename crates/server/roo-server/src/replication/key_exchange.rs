@@ -1,0 +1,159 @@
+//! Gives all members of an ensemble without a shared secret the same random key for session
+//! passwords. ADR 0037 has the reasons.
+//!
+//! The leader creates the key when every member has answered that it has none, which Apache's servers
+//! can't. After each election, the leader and its learners fetch each other's keys and keep them all,
+//! so a restored or emptied server needs no rule of its own.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use roo_base::thread::spawn;
+use roo_peer::PeerLinks;
+use roo_proto::ids::{ServerId, Time};
+use roo_replica::Role;
+use roo_store::disk::Disk;
+use roo_store::small_file;
+use roo_zab::PeerKind;
+
+use crate::shared::Shared;
+
+/// The query for another server's keys. The response is a JSON array.
+pub(super) const QUERY: &[u8] = b"session keys";
+/// The file in `dataDir`, with a key in each line.
+const FILE: &str = "roo.session-keys";
+const MAX_KEYS: usize = 16;
+const MAX_FILE_BYTES: usize = 4096;
+/// For this long after an election, a server that has a key asks for more.
+const EXCHANGE_MS: u64 = 5_000;
+/// The shortest and the longest pause between two rounds.
+const PAUSE_MS: (u64, u64) = (50, 1_000);
+
+/// Reads this server's keys. If the file is damaged, they come from the other servers again.
+pub(crate) fn load(disk: &dyn Disk, data_dir: &Path) -> Vec<String> {
+    let bytes = small_file::read(disk, &data_dir.join(FILE), MAX_FILE_BYTES)
+        .ok()
+        .flatten();
+    let text = bytes.as_deref().and_then(small_file::without_checksum);
+    text.unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
+pub(super) fn respond(shared: &Shared) -> Vec<u8> {
+    serde_json::to_vec(&shared.session_secrets.replicated()).unwrap_or_default()
+}
+
+/// Starts the thread on a member. It runs until the returned sender is dropped.
+pub(crate) fn start(
+    shared: &Arc<Shared>,
+    links: Option<&Arc<PeerLinks>>,
+    threads: &mut Vec<JoinHandle<()>>,
+) -> io::Result<Option<Sender<()>>> {
+    let me = shared.config.lock().ensemble.as_ref().map(|it| it.me);
+    let (Some(links), Some(me)) = (links, me) else {
+        return Ok(None);
+    };
+    let saved = shared.session_secrets.replicated();
+    let mut exchange = Exchange {
+        shared: Arc::clone(shared),
+        links: Arc::clone(links),
+        me,
+        is_shared: !saved.is_empty(),
+        saved,
+    };
+    // Limit: nothing is ever sent.
+    let (handle, stop) = mpsc::channel();
+    threads.push(spawn("keys", move || {
+        while stop.recv_timeout(exchange.round()) == Err(RecvTimeoutError::Timeout) {}
+    })?);
+    Ok(Some(handle))
+}
+
+struct Exchange {
+    shared: Arc<Shared>,
+    links: Arc<PeerLinks>,
+    me: ServerId,
+    /// The keys in the file.
+    saved: Vec<String>,
+    /// Whether the first key would survive the loss of this server.
+    is_shared: bool,
+}
+
+impl Exchange {
+    /// Fetches and saves keys if that is due, and returns the time until the next round.
+    fn round(&mut self) -> Duration {
+        let shared = Arc::clone(&self.shared);
+        let (view, config) = (&shared.ensemble, Arc::clone(&shared.config.lock()));
+        let (role, since): (Role, Time) = *view.role.lock();
+        let age_ms = shared.clock.now().millis_since(since);
+        let mut others: Vec<_> = view.active.lock().members.keys().copied().collect();
+        others.retain(|id| *id != self.me);
+        let has_apache = others
+            .iter()
+            .any(|id| view.kinds.lock().get(id) == Some(&PeerKind::Apache));
+        let is_wanted = config.secret_session_passwords != Some(false) && !has_apache;
+        let is_missing = is_wanted && !shared.session_secrets.are_used();
+        let mut keys = shared.session_secrets.replicated();
+        match role {
+            _ if age_ms > EXCHANGE_MS && !is_missing => {}
+            Role::Leading { .. } => self.lead(&others, &mut keys, is_missing),
+            Role::Learning { leader, .. } => {
+                let leaders = self.fetch(leader).unwrap_or_default();
+                self.is_shared |= !leaders.is_empty();
+                let own = std::mem::take(&mut keys);
+                add(&mut keys, leaders.into_iter().chain(own));
+            }
+            Role::Standalone | Role::Looking | Role::ReadOnly => {}
+        }
+        let is_usable = is_wanted && self.is_shared && !self.saved.is_empty();
+        shared
+            .session_secrets
+            .update(|it| (it.replicated, it.is_replicated_usable) = (keys.clone(), is_usable));
+        if keys != self.saved {
+            let text = small_file::with_checksum(&keys.join("\n"));
+            match small_file::replace(shared.disk.as_ref(), &config.data_dir.join(FILE), &text) {
+                Ok(()) => {
+                    self.saved = keys;
+                    return Duration::ZERO;
+                }
+                Err(error) => tracing::debug!(%error, "cannot save the session keys"),
+            }
+        }
+        let pause_ms = if role == Role::Looking { 0 } else { age_ms / 2 };
+        Duration::from_millis(pause_ms.clamp(PAUSE_MS.0, PAUSE_MS.1))
+    }
+
+    fn lead(&mut self, others: &[ServerId], keys: &mut Vec<String>, may_create: bool) {
+        let answers: Vec<_> = others.iter().filter_map(|id| self.fetch(*id)).collect();
+        add(keys, answers.iter().flatten().cloned());
+        if may_create && keys.is_empty() && answers.len() == others.len() {
+            keys.extend(roo_credentials::random_text());
+        }
+        self.is_shared |= keys
+            .first()
+            .is_some_and(|key| others.is_empty() || answers.iter().any(|it| it.contains(key)));
+    }
+
+    fn fetch(&self, peer: ServerId) -> Option<Vec<String>> {
+        if !self.shared.ensemble.is_rookeeper(peer) {
+            return None;
+        }
+        let response = self.links.query(peer, Bytes::from_static(QUERY));
+        serde_json::from_slice(&response.blocking_recv().ok()?).ok()
+    }
+}
+
+fn add(keys: &mut Vec<String>, more: impl Iterator<Item = String>) {
+    for key in more {
+        if keys.len() < MAX_KEYS && !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+}
