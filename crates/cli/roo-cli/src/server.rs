@@ -384,7 +384,6 @@ fn serve(
     }
     let data_dir = config.data_dir.clone();
     let format = config.log_format;
-    let is_exposed = config_source.settings.is_exposed_implicitly(&config);
     let mut signals = match signals::listen() {
         Ok(signals) => signals,
         Err(error) => {
@@ -400,14 +399,6 @@ fn serve(
         }
     };
     let server = &running.server;
-    if let Some(address) = server.address().filter(|_| is_exposed) {
-        tracing::warn!(
-            "port {} is open on all addresses: unless ACLs or a required login prevent it, anybody \
-             who can reach this machine can read and change the data. To accept only local \
-             clients, add -DclientPortAddress=127.0.0.1",
-            address.port()
-        );
-    }
     match format {
         LogFormat::Text => print_banner(&running, &data_dir),
         LogFormat::Json => tracing::info!(

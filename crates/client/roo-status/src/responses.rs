@@ -165,6 +165,9 @@ pub struct Diagnosis {
     /// Whether the password of a new session can be derived from its id.
     #[serde(default)]
     pub has_open_session_passwords: bool,
+    /// What is open to callers without credentials, each with its remedy.
+    #[serde(default)]
+    pub exposures: Vec<String>,
     pub open_files: u64,
     pub max_open_files: u64,
 }

@@ -38,6 +38,9 @@ settings! {
         certificates: Option<Arc<ServerTls>> = None,
     }
     keys {
+        /// Refuses to start unless clients and servers need TLS and credentials. The admin port then
+        /// has no console and no API, and only probes and metrics work there without credentials.
+        "security.strict".protecting() => is_strict: bool = false, flag;
         /// Starts the admin server, which answers operators over HTTP.
         "admin.enableServer" => is_enabled: bool = true, flag;
         /// Address on which the admin server listens. Everybody who reaches it can read the server's

@@ -10,6 +10,7 @@
 //! - [`keys`][]: lists and documents all keys
 //! - [`properties`][]: reads the file, and `shell` the scripts of an Apache installation
 //! - [`parse`][]: builds a [`ServerConfig`]
+//! - [`exposure`][]: what a configuration leaves open
 //! - [`dynamic`][]: the files that record changes of the ensemble
 //! - [`encryption_keys`], [`peer_secret`] and [`peer_certificates`]: the secrets that settings name
 
@@ -25,6 +26,7 @@ pub mod dynamic;
 pub mod encryption;
 pub mod encryption_keys;
 pub mod ensemble;
+pub mod exposure;
 pub mod jaas_location;
 pub mod keys;
 pub mod metrics;

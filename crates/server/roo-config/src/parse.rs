@@ -281,17 +281,6 @@ impl Settings {
         self.text("clientPort")?.trim().parse().ok()
     }
 
-    /// Whether a single server listens on all addresses although only its port was given, without a
-    /// file. That is easy to overlook, because without the port it listens on 127.0.0.1.
-    #[must_use]
-    pub fn is_exposed_implicitly(&self, config: &ServerConfig) -> bool {
-        let address = config.client_address;
-        !self.from_file
-            && config.ensemble.is_none()
-            && self.text("clientPortAddress").is_none()
-            && address.is_some_and(|address| address.ip().is_unspecified())
-    }
-
     /// Builds the configuration. Also reads `myid` and the dynamic configuration files.
     ///
     /// # Errors
@@ -341,6 +330,15 @@ impl Settings {
             if !config.allows_word(word) {
                 config.four_letter_words.push(word.into());
             }
+        }
+        if config.admin.is_strict {
+            let open = config.exposures(false).join("; ");
+            if !open.is_empty() {
+                return Err(self.custom_error("security.strict", open));
+            }
+            config.secret_session_passwords = config
+                .secret_session_passwords
+                .or(config.ensemble.is_none().then_some(true));
         }
         Ok(config)
     }

@@ -2,7 +2,7 @@
 //! proved to this one that they know it. Session passwords may depend on it, too.
 
 use std::io;
-use std::net::IpAddr;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -140,7 +140,7 @@ fn load_for_member(
             let source = io::ErrorKind::NotFound.into();
             return Err(SecretError::Read { path, source });
         }
-        warn_of_missing_secret(member, &path);
+
         return Ok(None);
     };
     warn_if_world_readable(&path);
@@ -181,29 +181,6 @@ fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServ
         );
     }
     Ok(proven)
-}
-
-/// Warns that there is no secret, unless the server can only be reached from this machine, or other
-/// servers need a certificate or a password.
-fn warn_of_missing_secret(member: &EnsembleConfig, path: &Path) {
-    let my_member = member.my_member();
-    let mut hosts = my_member.iter().flat_map(|my_member| &my_member.addresses);
-    let is_local = |host: &str| {
-        let address = host.parse::<IpAddr>();
-        host == "localhost" || address.is_ok_and(|address| address.is_loopback())
-    };
-    let is_exposed =
-        member.quorum_listen_on_all_ips || !hosts.all(|address| is_local(&address.host));
-    let authenticates_peers = member.tls.requires_peer_certificate() || member.login.is_required;
-    if is_exposed && !authenticates_peers {
-        tracing::warn!(
-            "anyone who reaches the peer port of this server can read and change all data: require \
-             TLS between servers (sslQuorum=true without portUnification), or give them a shared \
-             secret: as the user of this process, run `(umask 077 && roo ensemble secret > {})`, \
-             copy the file to every server, and restart them one by one",
-            path.display()
-        );
-    }
 }
 
 /// Warns if every user of this machine can read the secret.

@@ -234,6 +234,9 @@ export default {
   'a client that can read an ephemeral node can take over the session of its owner':
     '能读取临时节点的客户端可以接管其所有者的会话',
   'unless you need to be able to roll back to Apache ZooKeeper, {text}': '如果不需要回退到 Apache ZooKeeper，请{text}',
+  'server {name}: open to strangers: {open}': '服务器 {name} 对陌生人开放：{open}',
+  'only ACLs and firewalls protect the data': '数据仅受 ACL 和防火墙保护',
+  'change these settings, or create a secure ensemble with `roo init`': '修改这些设置，或用 `roo init` 创建安全的集群',
   'set secretSessionPasswords=true and restart the server': '设置 secretSessionPasswords=true 并重启服务器',
   "run RooKeeper on all members, and remove secretSessionPasswords=false if it's set":
     '让所有成员都运行 RooKeeper，并删除 secretSessionPasswords=false（如果已设置）',

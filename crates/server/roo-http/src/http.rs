@@ -132,7 +132,7 @@ impl HttpServer {
     /// The URL of the web console, for a browser on this machine; `None` if the console is off.
     #[must_use]
     pub(crate) fn console_url(&self) -> Option<String> {
-        let is_on = self.state.config.console != ConsoleMode::Off;
+        let is_on = self.state.config.console != ConsoleMode::Off && !self.state.config.is_strict;
         is_on.then(|| self.url_of("/console/"))
     }
 

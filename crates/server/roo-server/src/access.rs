@@ -305,7 +305,9 @@ fn is_open_for_commands(config: &ServerConfig, principal: &Principal) -> bool {
 
 /// Whether the admin port only listens on loopback, and no proxy has named a remote caller.
 fn is_on_local_admin_port(config: &ServerConfig, principal: &Principal) -> bool {
-    config.admin.address.is_some_and(is_loopback) && principal.location == Location::Local
+    !config.admin.is_strict
+        && config.admin.address.is_some_and(is_loopback)
+        && principal.location == Location::Local
 }
 
 /// Checks that a caller has the login and the certificate that clients need. A superuser needs

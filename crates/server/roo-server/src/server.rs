@@ -224,6 +224,7 @@ impl BoundServer {
                 role: Mutex::new((replica.role(), clock.now())),
                 active: Mutex::new(member::initial_ensemble(&config)),
                 was_removed: false.into(),
+                has_secret: trust.is_some(),
                 peers: Mutex::default(),
                 kinds: Mutex::default(),
                 links: OnceLock::new(),
@@ -426,6 +427,9 @@ impl Starter {
         worker: StorageWorker,
     ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
+        let mut threads = Vec::new();
+        // This renews expired certificates before other servers see them.
+        let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
         let storage = Arc::new(Storage::new(worker, self.storage_host()));
         let ensemble = self
             .config
@@ -452,7 +456,7 @@ impl Starter {
         let io_threads = self.io_threads(ports, polls, &(words, calls))?;
         let storage_thread = Self::spawn_storage(&storage)?;
         let slices = peers.as_ref().map(|peers| Arc::clone(&peers.inbox.slices));
-        let mut threads = Vec::new();
+
         let history = self.spawn_log_readers(links.as_ref(), &storage, &mut threads)?;
         let replica_thread = self.spawn_replica(replica, &storage, &snapshots, peers, history)?;
         threads.push(spawn("snapshots", move || snapshot_thread.run())?);
@@ -462,7 +466,7 @@ impl Starter {
         }
         Self::spawn_admin(&admin, &snapshots, (word_inbox, call_inbox), &mut threads)?;
         let housekeeping = housekeeping::start(&admin, &mut threads)?;
-        let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
+
         self.spawn_scrub(&storage, &snapshots, &mut threads)?;
         let backup = self.backup_thread(&snapshots);
         let backup = backup.start(self.node.has_disk_space, &mut threads)?;
@@ -495,8 +499,11 @@ impl Starter {
         if let Some(files) = self.rewritable_config_files() {
             files.check();
         }
-        if self.config.skip_acl {
-            tracing::warn!("skipACL=yes: every client can read and change every node");
+        let open = self.config.exposures(self.trust.is_some()).join("; ");
+        if !open.is_empty() {
+            tracing::warn!(
+                "this server is open to strangers: {open}. `roo init` creates a secure ensemble"
+            );
         }
     }
 

@@ -153,6 +153,8 @@ pub struct EnsembleView {
     pub(crate) cluster_id: Arc<ClusterIdTracker>,
     /// Whether this server takes part in an ensemble.
     pub(crate) is_member: bool,
+    /// Whether this server has a shared secret.
+    pub(crate) has_secret: bool,
     /// The role of this server, and since when.
     pub role: Mutex<(Role, Time)>,
     /// The active ensemble; empty on a standalone server.
@@ -173,6 +175,9 @@ impl EnsembleView {
     pub(crate) fn activate(&self, ensemble: &Arc<Ensemble>, me: Option<ServerId>) {
         let has_me = |list: &Ensemble| me.is_some_and(|me| list.members.contains_key(&me));
         let old = std::mem::replace(&mut *self.active.lock(), Arc::clone(ensemble));
+        if !old.members.keys().eq(ensemble.members.keys()) {
+            self.peers.lock().forget_refusals();
+        }
         if has_me(ensemble) {
             self.was_removed.store(false, Ordering::Relaxed);
         } else if has_me(&old) && old.version != 0 {

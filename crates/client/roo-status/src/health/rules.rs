@@ -71,6 +71,7 @@ pub enum Rule {
     Versions,
     Clocks,
     Settings,
+    Exposure,
     SessionPasswords,
     NoDetails,
 }
@@ -152,6 +153,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::Versions, Check::Ensemble(consistency::versions)),
     (Rule::Clocks, Check::Ensemble(consistency::clocks)),
     (Rule::Settings, Check::Ensemble(consistency::settings)),
+    (Rule::Exposure, Check::Server(exposure)),
     (Rule::SessionPasswords, Check::Ensemble(session_passwords)),
     (Rule::NoDetails, Check::Ensemble(no_details)),
 ];
@@ -344,6 +346,20 @@ fn logged_errors(server: &Server<'_>) -> Option<Finding> {
         "an operation has failed on the server",
         "follow the advice in each message; see the log for earlier errors",
     ))
+}
+
+fn exposure(server: &Server<'_>) -> Option<Finding> {
+    let (name, open) = (
+        server.name,
+        server.report.details()?.diagnosis.exposures.join("; "),
+    );
+    (!open.is_empty()).then(|| {
+        warning(
+            format!("server {name}: open to strangers: {open}"),
+            "only ACLs and firewalls protect the data",
+            "change these settings, or create a secure ensemble with `roo init`",
+        )
+    })
 }
 
 /// Suggests secret session passwords. It's only a note, because a rollback to Apache ZooKeeper

@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use form_urlencoded::parse;
-use hyper::header::ALLOW;
+use hyper::header::{ALLOW, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use roo_gateway::spawn_blocking_with_permit;
@@ -15,9 +15,10 @@ use roo_server::admin::json;
 use roo_server::admin::response::Failure;
 use roo_server::client::administration::Arguments;
 
+use super::authorization::has_admin_token;
 use super::listener::Caller;
 use super::response::{JSON, error_page, respond};
-use super::state::AppState;
+use super::state::{AppState, Backend};
 
 impl AppState {
     /// Runs the admin command `name`, or lists all commands if `name` is empty.
@@ -44,6 +45,16 @@ impl AppState {
             return self
                 .data_command(caller, command, handler, &name, request)
                 .await;
+        }
+        let has_token = |it: &Backend| has_admin_token(&it.admin, request.headers());
+        if self.config.is_strict && name != "ruok" && !self.backend().is_some_and(has_token) {
+            let text =
+                "With security.strict, send Authorization: Bearer and the content of roo.token.";
+            return (
+                [(WWW_AUTHENTICATE, "Bearer")],
+                error_page(StatusCode::UNAUTHORIZED, text),
+            )
+                .into_response();
         }
         let is_post = method == Method::POST;
         let uri = request.uri().clone();

@@ -32,6 +32,14 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
     let monitoring = monitoring
         .route("/livez", get(probes::live))
         .route("/readyz", get(probes::ready));
+    if state.config.is_strict {
+        let commands = Router::new()
+            .fallback(commands)
+            .layer(guard(Exemption::None));
+        return commands
+            .merge(monitoring.route_layer(guard(Exemption::AnyHost)))
+            .with_state(Arc::clone(state));
+    }
     Router::new()
         .fallback(commands)
         .layer(guard(Exemption::None))
@@ -80,6 +88,10 @@ async fn commands(
     let name = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some("")));
     match name.map(str::to_owned) {
         Some(name) => state.serve_command(&caller, &name, request).await,
+        None if state.config.is_strict => error_page(
+            StatusCode::NOT_FOUND,
+            "There is no such page. For the console, run: roo console",
+        ),
         None => error_page(StatusCode::NOT_FOUND, "There is no such page."),
     }
 }

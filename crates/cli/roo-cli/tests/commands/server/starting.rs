@@ -137,21 +137,23 @@ fn misspelled_keys_are_reported_before_the_errors_they_cause() {
 
 #[test]
 fn a_port_without_an_address_is_open_to_everybody_and_causes_a_warning() {
-    for (line, is_open, warns) in [
-        ("server 0 data", true, true),
-        ("server --client-port 0", true, true),
-        ("server 0 data -DclientPortAddress=127.0.0.1", false, false),
-        ("server 0 data -DclientPortAddress=0.0.0.0", true, false),
+    for (line, is_open) in [
+        ("server 0 data", true),
+        ("server --client-port 0", true),
+        ("server 0 data -DclientPortAddress=127.0.0.1", false),
+        ("server 0 data -DclientPortAddress=0.0.0.0", true),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let mut command = roo();
         command.args(line.split(' ')).current_dir(dir.path());
         let server = Server::start(command);
         assert_eq!(server.address.ip().is_unspecified(), is_open, "{line}");
-        let warning = format!("port {} is open on all addresses", server.address.port());
         let log = server.stop().err;
-        for part in [warning.as_str(), "add -DclientPortAddress=127.0.0.1"] {
-            assert_eq!(log.contains(part), warns, "{line}: {log}");
+        for part in [
+            "open to strangers: clientPort",
+            "set clientPortAddress=127.0.0.1",
+        ] {
+            assert_eq!(log.contains(part), is_open, "{line}: {log}");
         }
     }
 }

@@ -33,6 +33,7 @@ impl Admin {
             backup_failure: failure.map(|failure| failure.why),
             problems: shared.problems.all(),
             settings: settings.collect(),
+            exposures: config.exposures(shared.ensemble.has_secret),
             has_open_session_passwords: !shared.session_secrets.are_used(),
             open_files: open_files as u64,
             max_open_files: limit.current.unwrap_or(u64::MAX),

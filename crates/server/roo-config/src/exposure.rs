@@ -1,0 +1,132 @@
+//! What a configuration leaves open to callers without credentials. The warning at the start, `roo
+//! doctor` and `security.strict` all use this list.
+
+use std::net::{IpAddr, SocketAddr};
+
+use roo_tls::ClientAuth;
+
+use crate::ServerConfig;
+use crate::auth::{SASL, X509};
+
+/// The four-letter words that are only probes and metrics.
+const HARMLESS_WORDS: [&str; 5] = ["srvr", "peer", "ruok", "isro", "mntr"];
+
+/// Whether a host name or address only works on this machine.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+}
+
+impl ServerConfig {
+    /// What is open, each with its remedy. `has_secret` says whether the servers have a shared secret.
+    ///
+    /// With `security.strict`, ports on loopback count too, because a proxy can expose them, and so do
+    /// connections that are authenticated but not encrypted.
+    #[must_use]
+    pub fn exposures(&self, has_secret: bool) -> Vec<String> {
+        let (is_strict, auth, tls) = (self.admin.is_strict, &self.auth, &self.client_tls);
+        let is_reachable = |address: Option<SocketAddr>| {
+            address.is_some_and(|it| is_strict || !it.ip().is_loopback())
+        };
+        // Anybody has an `ip` identity, and can invent a `digest` one.
+        let needs_login = auth.is_enforced
+            && auth
+                .enforced_schemes
+                .iter()
+                .all(|it| [SASL, X509].contains(&it.as_str()));
+        let has_tls = is_reachable(tls.secure_address);
+        let is_tls_anonymous = has_tls && tls.ssl.client_auth != ClientAuth::Need;
+        let has_own_ca = tls.ssl.trust_store.is_some() || tls.ssl.server_trust_store.is_some();
+        let has_open_peer_port = self.ensemble.as_ref().is_some_and(|member| {
+            let mut addresses = member.my_member().into_iter().flat_map(|it| &it.addresses);
+            let is_exposed =
+                member.quorum_listen_on_all_ips || !addresses.all(|it| is_loopback(&it.host));
+            !member.tls.requires_peer_certificate()
+                && (is_strict || (is_exposed && !has_secret && !member.login.is_required))
+        });
+        let has_other_words = self
+            .four_letter_words
+            .iter()
+            .any(|it| !HARMLESS_WORDS.contains(&it.as_str()));
+        let checks = [
+            (
+                is_reachable(self.client_address) && !needs_login && !is_strict,
+                "clientPort needs no login (require one with enforce.auth.*, or set clientPortAddress=127.0.0.1)",
+            ),
+            (
+                is_strict && self.client_address.is_some(),
+                "clientPort has no TLS (use secureClientPort instead)",
+            ),
+            (
+                is_tls_anonymous && !needs_login,
+                "secureClientPort needs no login (set ssl.clientAuth=need)",
+            ),
+            (
+                has_tls && tls.ssl.client_auth != ClientAuth::None && !has_own_ca,
+                "any public CA can issue a client's certificate (set ssl.trustStore.location)",
+            ),
+            (
+                has_open_peer_port,
+                "the peer port, which gives all data, needs no certificate (set sslQuorum=true without portUnification)",
+            ),
+            (
+                !is_strict && is_reachable(self.admin.address) && !self.admin.need_client_auth,
+                "the admin port shows sessions and paths (set admin.serverAddress=127.0.0.1)",
+            ),
+            (self.skip_acl, "ACLs have no effect (remove skipACL)"),
+            (
+                is_strict && is_tls_anonymous && has_other_words,
+                "four-letter words show sessions and paths (shorten 4lw.commands.whitelist)",
+            ),
+            (
+                is_strict && self.secret_session_passwords == Some(false),
+                "session passwords can be guessed (remove secretSessionPasswords)",
+            ),
+        ];
+        checks
+            .into_iter()
+            .filter(|(is_open, _)| *is_open)
+            .map(|(_, text)| text.to_owned())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::parse::from_arguments;
+
+    #[test]
+    fn only_what_other_machines_can_use_without_credentials_is_open() {
+        const PEERS: &str = "id=1 peers=1=a:1,2=b:1 clientPort=1 clientPortAddress=127.0.0.1";
+        for (keys, has_secret, expected) in [
+            ("tickTime=1", false, ""),
+            ("clientPort=1", false, "clientPort"),
+            (
+                "clientPort=1 enforce.auth.enabled=true enforce.auth.schemes=digest",
+                false,
+                "clientPort",
+            ),
+            ("admin.serverAddress=0.0.0.0", false, "the admin port"),
+            (PEERS, false, "the peer port"),
+            (PEERS, true, ""),
+        ] {
+            let open = from_arguments(&Vec::from_iter(keys.split(' ')))
+                .unwrap()
+                .exposures(has_secret);
+            assert_eq!(
+                open.len(),
+                usize::from(!expected.is_empty()),
+                "{keys}: {open:?}"
+            );
+            assert!(open.concat().starts_with(expected), "{keys}: {open:?}");
+        }
+    }
+
+    #[test]
+    fn a_strict_server_does_not_start_with_a_plain_port_even_on_loopback() {
+        let error = from_arguments(&["security.strict=true"])
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("clientPort has no TLS"), "{error}");
+    }
+}
