@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 9] = [
         "lock elect counter barrier member wait-for",
     ),
     ("Run servers", "server ensemble observe migrate"),
-    ("Monitor", "status doctor top ping bench"),
+    ("Monitor", "status doctor top console ping bench"),
     ("Administer", "config reconfig leader client session quota"),
     ("Back up, repair", "backup restore recover log snapshot"),
     (

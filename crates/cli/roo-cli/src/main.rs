@@ -28,8 +28,8 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use roo_ops::{
-    administration, backup, cert, doctor, encryption, ensemble, files, migrate, ping, pre_stop,
-    quota, restore, top,
+    administration, backup, cert, console, doctor, encryption, ensemble, files, migrate, ping,
+    pre_stop, quota, restore, top,
 };
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Failure, Result};
@@ -95,6 +95,8 @@ enum Command {
     Ping(Box<ping::PingArguments>),
     /// Monitor roles, lag, request rates and latencies live.
     Top(top::TopArguments),
+    /// Open the web console with the credentials of the command line.
+    Console(console::ConsoleArguments),
     /// Transfer the leadership to another server.
     Leader(ensemble::leader::LeaderArguments),
     /// Find problems in an ensemble, and say what to do about them.
@@ -232,6 +234,7 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         }
         Some(Command::Coordination(command)) => coordination::run(command, &global),
         Some(Command::Mirror(arguments)) => mirror::run(arguments, &global),
+        Some(Command::Console(arguments)) => console::run(arguments, &global, json),
         Some(Command::Top(arguments)) => top::run(arguments, &global),
         Some(Command::Doctor(arguments)) => doctor::run(arguments, &global),
         Some(Command::Migrate(arguments)) => migrate::run(arguments, &global, json),

@@ -8,6 +8,7 @@
 //! - [`quota`]: limits for applications.
 //! - [`cert`], [`encryption`]: certificates for TLS, and keys for files.
 //! - [`ensemble`]: `roo status`, `roo leader`, and servers for development and tests.
+//! - [`console`]: opens the web console with the command line's credentials.
 //! - [`doctor`]: finds problems.
 //! - `backup_source`: reads a backup as of a point in time.
 //! - [`files`]: `roo log` and `roo snapshot`.
@@ -19,6 +20,7 @@ pub mod administration;
 pub mod backup;
 mod backup_source;
 pub mod cert;
+pub mod console;
 pub mod doctor;
 pub mod encryption;
 pub mod ensemble;

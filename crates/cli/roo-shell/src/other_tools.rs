@@ -8,7 +8,7 @@ pub const COMMANDS: &[(&[&str], &str)] = &[
     (&["stop", "down"], "ensemble stop"),
     (&["kill"], "ensemble kill"),
     (&["start", "start-foreground", "serve", "run"], "server"),
-    (&["cli", "console", "zkcli"], "shell"),
+    (&["cli", "zkcli"], "shell"),
     (&["rm", "del", "remove", "unlink"], "delete"),
     (&["rmr", "rmdir"], "deleteall"),
     (&["cat", "read"], "get"),

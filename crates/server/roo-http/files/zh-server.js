@@ -339,7 +339,8 @@ export default {
   'Log in to see nodes: this server requires one of the schemes in enforce.auth.schemes':
     '请登录以查看节点：此服务器要求使用 enforce.auth.schemes 中的认证方式',
   "This server's clients need a certificate": '此服务器的客户端需要证书',
-  'To see nodes, use HTTPS with one that the client port accepts': '要查看节点，请通过 HTTPS 使用客户端端口认可的证书',
+  'To see nodes, run `roo console` with one': '要查看节点，请使用证书运行 `roo console`',
+  '`roo console` uses the login of the command line': '`roo console` 使用命令行的登录凭据',
   'If everybody who reaches this port may see them, set admin.api.enabled=true':
     '如果允许所有能访问此端口的人查看节点，请设置 admin.api.enabled=true',
   'Your address is unknown behind this proxy': '经过此代理后无法得知你的地址',
@@ -361,7 +362,6 @@ export default {
   'The console never acts as the superuser': '控制台不会以超级用户身份操作',
   'Log in as another user, or use roo': '请以其他用户登录，或使用 roo',
   'The user or the password is wrong': '用户名或密码错误',
-  'Wait a minute, then try again': '请等待一分钟后重试',
   'Too many console tabs are open': '打开的控制台标签页过多',
   'Close some, or use another server': '请关闭一些，或使用其他服务器',
   'There is no such node': '节点不存在',

@@ -42,7 +42,7 @@ mod state;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use roo_base::limits;
@@ -50,11 +50,12 @@ use roo_base::memory::MemoryBudget;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_config::admin::{AdminConfig, ConsoleMode};
+use roo_server::admin::TunnelServer;
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-use self::listener::Listener;
+use self::listener::{Listener, Tunnel};
 pub use self::port::PortError;
 pub(crate) use self::state::Backend;
 use self::state::{AppState, RouteSet};
@@ -62,6 +63,12 @@ use self::state::{AppState, RouteSet};
 /// The size of the blocking thread pool: one thread per concurrent admin command, one for a
 /// restore, and three for rendering metrics and reading snapshots.
 const ADMIN_THREADS: usize = limits::ADMIN_COMMANDS + 1 + 3;
+
+/// Where the connections come from.
+enum Source {
+    Port(std::net::TcpListener),
+    Tunnels(mpsc::UnboundedReceiver<Tunnel>),
+}
 
 /// The running HTTP server. It ends when this is dropped.
 pub(crate) struct HttpServer {
@@ -82,7 +89,14 @@ impl HttpServer {
     /// thread.
     pub(crate) fn start(config: &ServerConfig) -> Result<Option<Self>, PortError> {
         let listener = port::open(&config.admin)?;
-        let run = |listener| Self::run(listener, &config.admin, config.memory, RouteSet::All);
+        let run = |listener| {
+            Self::run(
+                Source::Port(listener),
+                &config.admin,
+                config.memory,
+                RouteSet::All,
+            )
+        };
         listener.map(run).transpose()
     }
 
@@ -92,26 +106,62 @@ impl HttpServer {
     /// When a port can't be used, or the system refuses to create a thread.
     pub(crate) fn start_metrics(config: &ServerConfig) -> Result<Vec<Self>, PortError> {
         let ports = port::open_metrics(&config.metrics)?.into_iter();
-        let run = |(listener, port)| Self::run(listener, &port, config.memory, RouteSet::Metrics);
+        let run = |(listener, port)| {
+            Self::run(
+                Source::Port(listener),
+                &port,
+                config.memory,
+                RouteSet::Metrics,
+            )
+        };
         ports.map(run).collect()
     }
 
+    /// Serves the tunnels of `roo console`, on a thread that the first one starts.
+    pub(crate) fn for_tunnels(backend: Backend) -> Arc<TunnelServer> {
+        let started = OnceLock::new();
+        Arc::new(move |stream, principal| {
+            let (tunnels, _server) = started.get_or_init(|| {
+                // Limit: the admin thread limits the open tunnels.
+                let (tunnels, receiver) = mpsc::unbounded_channel();
+                let config = &backend.admin.config;
+                let server = Self::run(
+                    Source::Tunnels(receiver),
+                    &config.admin,
+                    config.memory,
+                    RouteSet::Console,
+                );
+                (
+                    tunnels,
+                    server.inspect(|it| it.attach_backend(backend.clone())),
+                )
+            });
+            tunnels
+                .send((stream, principal))
+                .map_err(|_| io::Error::other("its thread isn't running"))
+        })
+    }
+
     fn run(
-        listener: std::net::TcpListener,
+        source: Source,
         config: &AdminConfig,
         memory: MemoryBudget,
         pages: RouteSet,
     ) -> Result<Self, PortError> {
-        let address = listener.local_addr()?;
+        let address = match &source {
+            Source::Port(listener) => listener.local_addr()?,
+            Source::Tunnels(_) => ([127, 0, 0, 1], 0).into(),
+        };
         let state = Arc::new(AppState::new(config.clone(), memory, pages, address));
         let acceptor = Arc::new(Listener::new(config, Arc::clone(&state)));
         let (stop, stopped) = oneshot::channel();
         let name = match pages {
             RouteSet::All => "http",
             RouteSet::Metrics => "metrics",
+            RouteSet::Console => "console",
         };
         let thread = spawn(name, move || {
-            if let Err(error) = serve(listener, &acceptor, stopped) {
+            if let Err(error) = serve(source, &acceptor, stopped) {
                 tracing::error!(%error, "the thread for HTTP has failed");
             }
         })?;
@@ -164,7 +214,7 @@ impl Drop for HttpServer {
 }
 
 fn serve(
-    listener: std::net::TcpListener,
+    source: Source,
     acceptor: &Arc<Listener>,
     stopped: oneshot::Receiver<()>,
 ) -> io::Result<()> {
@@ -175,13 +225,18 @@ fn serve(
         .thread_name("roo-http-work")
         .thread_keep_alive(limits::THREAD_KEEP_ALIVE)
         .build()?;
-    let done = runtime.block_on(async {
-        let listener = TcpListener::from_std(listener)?;
-        tokio::select! {
-            () = acceptor.run(&listener) => {}
-            _ = stopped => {}
+    let run = async {
+        match source {
+            Source::Port(listener) => acceptor.run(&TcpListener::from_std(listener)?).await,
+            Source::Tunnels(tunnels) => acceptor.run_tunnels(tunnels).await,
         }
         Ok(())
+    };
+    let done = runtime.block_on(async {
+        tokio::select! {
+            done = run => done,
+            _ = stopped => Ok(()),
+        }
     });
     runtime.shutdown_timeout(limits::ADMIN_STOP_TIMEOUT);
     done

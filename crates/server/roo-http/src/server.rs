@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use roo_config::ServerConfig;
 use roo_gateway::Gateway;
+use roo_server::admin::TunnelServer;
 use roo_server::server::{self, BoundServer, RunningServer};
 use roo_telemetry::recent_problems::RecentProblems;
 use thiserror::Error;
@@ -42,6 +43,7 @@ pub struct ServerWithHttp {
     http: Option<HttpServer>,
     /// The ports for Prometheus.
     metrics: Vec<HttpServer>,
+    tunnels: Arc<TunnelServer>,
 }
 
 impl ServerWithHttp {
@@ -56,7 +58,7 @@ impl ServerWithHttp {
         let metrics = HttpServer::start_metrics(bound.config())?;
         // Attach the backend in this callback, before clients are served: callers treat a response
         // on the client port as a sign that the HTTP ports are ready.
-        let (server, backend) = bound.start(problems, |server| {
+        let (server, (backend, tunnels)) = bound.start(problems, |server| {
             let admin = server.admin();
             let gateway = gateway::new(&admin.shared, &admin.config);
             let backend = Backend {
@@ -68,13 +70,16 @@ impl ServerWithHttp {
             for port in http.iter().chain(&metrics) {
                 port.attach_backend(backend.clone());
             }
-            backend
+            let tunnels = HttpServer::for_tunnels(backend.clone());
+            admin.tunnel_server.get_or_init(|| Arc::downgrade(&tunnels));
+            (backend, tunnels)
         })?;
         Ok(Self {
             server,
             backend,
             http,
             metrics,
+            tunnels,
         })
     }
 
@@ -111,6 +116,7 @@ impl ServerWithHttp {
 
     /// Stops the server. The HTTP ports stay open until clients have received their last replies.
     pub fn stop(self) {
-        self.server.stop_with(|| drop((self.http, self.metrics)));
+        self.server
+            .stop_with(|| drop((self.http, self.metrics, self.tunnels)));
     }
 }

@@ -68,6 +68,8 @@ pub enum Location {
 /// client with these permissions couldn't read or delete itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
+    /// None: the command applies the caller's ACLs itself.
+    Login,
     /// All permissions on the root.
     ChangeRoot,
     /// All permissions on the root, and permission to read every node.
@@ -143,7 +145,7 @@ const fn is_loopback(address: SocketAddr) -> bool {
 }
 
 impl Principal {
-    fn has_scheme(&self, scheme: &str) -> bool {
+    pub(crate) fn has_scheme(&self, scheme: &str) -> bool {
         self.ids.iter().any(|id| id.scheme == scheme)
     }
 
@@ -279,6 +281,9 @@ pub fn check_command(
     if !principal.has_issued_identity() && !is_open_for_commands(config, principal) {
         return Err(Refusal::Untrusted);
     }
+    if right == Right::Login {
+        return Ok(());
+    }
     let (ids, root) = (&principal.ids, state.tree.acl_id(ROOT));
     let all = [PERM_READ, PERM_WRITE, PERM_CREATE, PERM_DELETE, PERM_ADMIN];
     if !all.iter().all(|perm| state.permits(root, *perm, ids)) {
@@ -286,7 +291,7 @@ pub fn check_command(
     }
     // Compat: C-211 Apache only checks the permissions on the root.
     let may_access_other_nodes = match right {
-        Right::ChangeRoot | Right::Superuser => true,
+        Right::Login | Right::ChangeRoot | Right::Superuser => true,
         Right::SeeAll => state.may_read_snapshot(ids),
         Right::ChangeAll => state.permits_everything(ids),
     };

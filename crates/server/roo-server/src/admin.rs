@@ -32,9 +32,11 @@ pub mod restore;
 mod server;
 mod watches;
 
+use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use roo_config::ServerConfig;
@@ -66,6 +68,9 @@ const TRACE_MASK: i64 = 306;
 /// The file in `dataDir` that lists recently disconnected clients, for the web console.
 pub const DISCONNECTS_FILE: &str = "console-clients";
 
+/// Serves the web console on a non-blocking stream, for a client of the client port.
+pub type TunnelServer = dyn Fn(UnixStream, Principal) -> io::Result<()> + Send + Sync;
+
 /// Everything that admin commands need. Several threads can run commands at the same time.
 pub struct Admin {
     pub shared: Arc<Shared>,
@@ -77,6 +82,8 @@ pub struct Admin {
     pub started: Time,
     /// The links to the other servers; `None` without any.
     pub links: Option<Arc<PeerLinks>>,
+    /// Set by `roo-http`.
+    pub tunnel_server: OnceLock<Weak<TunnelServer>>,
     disk_forecast: DiskForecast,
     /// Apache's trace mask. Commands can set and read it, but it has no effect.
     trace_mask: AtomicI64,
@@ -107,6 +114,7 @@ impl Admin {
             started: shared.clock.now(),
             links,
             disk_forecast: DiskForecast::default(),
+            tunnel_server: OnceLock::new(),
             disk: Arc::clone(&shared.disk),
             dir: Arc::clone(&shared.dir),
             shared,

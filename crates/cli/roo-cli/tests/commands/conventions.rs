@@ -115,6 +115,7 @@ const SAMPLES: &[(&str, &str, Kind)] = &[
     ("completions", "fish", Offline),
     ("watch", "/a --count 1", Special),
     ("reconfig", "-remove 9", Special),
+    ("console", "", Special),
     ("leader transfer", "", Special),
     ("member add", "9=127.0.0.1:1", Special),
     ("member remove", "9", Special),

@@ -52,8 +52,15 @@ impl Console {
         let active = self.shared.ensemble.active.lock().clone();
         let ensemble = with_reported_ports(&active, statuses);
         let own = self.admin.client_address();
-        let port = own.map_or(DEFAULT_PORT, |address| address.port());
-        roo_status::probe::client_addresses(&ensemble, port, false)
+        let secure = self
+            .config
+            .client_tls
+            .secure_address
+            .filter(|_| own.is_none());
+        let port = own
+            .or(secure)
+            .map_or(DEFAULT_PORT, |address| address.port());
+        roo_status::probe::client_addresses(&ensemble, port, secure.is_some())
     }
 
     /// Sends a query to all other members. A member's response is `None` if it doesn't run

@@ -26,12 +26,14 @@ use roo_base::log_limiter::LogLimiter;
 use roo_config::admin::AdminConfig;
 use roo_gateway::{AdaptiveTimeout, KeyedSemaphore};
 use roo_proto::acl::Id;
+use roo_server::access::Principal;
 use roo_tls::ServerTls;
 use rustix::process::{Resource, getrlimit};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
@@ -76,11 +78,16 @@ const MAX_HTTP2_HEADER_BYTES: u32 = MAX_HEADER_BYTES as u32;
 /// How long a measurement of the memory of the process is used.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A connection from `roo console`, and who has opened it.
+pub(super) type Tunnel = (std::os::unix::net::UnixStream, Principal);
+
 /// The client at the other end of an HTTP connection.
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) address: SocketAddr,
     pub(super) uses_tls: bool,
+    /// In a tunnel: who has opened it on the client port.
+    pub(super) principal: Option<Principal>,
     /// The client's TLS certificate chain; empty if it presented none.
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// The identities derived from `chain`, computed on first use.
@@ -182,6 +189,26 @@ impl Listener {
         }
     }
 
+    /// Serves the tunnels of `roo console`, whose number the sender limits.
+    pub(super) async fn run_tunnels(self: &Arc<Self>, mut tunnels: UnboundedReceiver<Tunnel>) {
+        while let Some((stream, principal)) = tunnels.recv().await {
+            let caller = Caller {
+                address: principal.address,
+                uses_tls: false,
+                principal: Some(principal),
+                chain: Vec::new(),
+                certificate_ids: OnceLock::new(),
+                permit: Mutex::default(),
+            };
+            let listener = Arc::clone(self);
+            tokio::spawn(async move {
+                listener
+                    .serve_http1(tokio::net::UnixStream::from_std(stream)?, caller)
+                    .await
+            });
+        }
+    }
+
     async fn serve(
         &self,
         stream: TcpStream,
@@ -192,6 +219,7 @@ impl Listener {
         let caller = Caller {
             address,
             uses_tls: false,
+            principal: None,
             chain: Vec::new(),
             certificate_ids: OnceLock::new(),
             permit: Mutex::new(permit),

@@ -22,6 +22,14 @@ use super::{api, console, probes};
 /// All routes of a port. Requests must come through [`serve`].
 pub(super) fn router(state: &Arc<AppState>) -> Router {
     let guard = |exemption| from_fn_with_state((Arc::clone(state), exemption), guard);
+    let console = || {
+        console::files(state)
+            .route_layer(guard(Exemption::AnyOrigin))
+            .merge(console::api(state).route_layer(guard(Exemption::None)))
+    };
+    if state.pages == RouteSet::Console {
+        return console();
+    }
     let monitoring = Router::new().route("/metrics", get(metrics).post(metrics));
     if state.pages == RouteSet::Metrics {
         return monitoring
@@ -53,8 +61,7 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
         .merge(api::rest(state).route_layer(guard(Exemption::AllowedOrigins)))
         .merge(api::grpc(state).route_layer(guard(Exemption::None)))
         // Compat: C-222 Apache's AdminServer has no web console.
-        .merge(console::files(state).route_layer(guard(Exemption::AnyOrigin)))
-        .merge(console::api(state).route_layer(guard(Exemption::None)))
+        .merge(console())
 }
 
 /// Handles a request. Handlers find its sender in the extension `Arc<Caller>`.

@@ -28,6 +28,8 @@ pub(super) enum RouteSet {
     All,
     /// Only `/metrics`.
     Metrics,
+    /// Only the console, for the tunnels of `roo console`.
+    Console,
 }
 
 /// The state that all request handlers of one port share.

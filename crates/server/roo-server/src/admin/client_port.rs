@@ -8,6 +8,7 @@ pub(super) mod members;
 pub(super) mod sessions;
 pub(super) mod snapshots;
 pub(super) mod tenants;
+pub(super) mod tunnels;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
@@ -61,6 +62,7 @@ const CHECK_ACCESS: &str = "check_access";
 pub(super) struct Context {
     admin: Arc<Admin>,
     transfers: Transfers,
+    tunnels: tunnels::Tunnels,
 }
 
 /// Answers requests until the server stops.
@@ -68,6 +70,7 @@ pub(crate) fn run(admin: Arc<Admin>, snapshots: SyncSender<SnapshotInput>, calls
     let mut context = Context {
         admin,
         transfers: Transfers::new(snapshots),
+        tunnels: tunnels::Tunnels::default(),
     };
     loop {
         match calls.recv_timeout(limits::ADMIN_TRANSFER_IDLE) {
@@ -80,6 +83,7 @@ pub(crate) fn run(admin: Arc<Admin>, snapshots: SyncSender<SnapshotInput>, calls
         }
         let shared = &context.admin.shared;
         context.transfers.expire(shared, Instant::now());
+        context.tunnels.expire(shared);
     }
 }
 

@@ -5,7 +5,7 @@ use roo_proto::ids::SessionId;
 use roo_telemetry::audit::line::Outcome;
 
 use super::client_port::{
-    Context, Reply, clients, diagnosis, leadership, members, sessions, snapshots, tenants,
+    Context, Reply, clients, diagnosis, leadership, members, sessions, snapshots, tenants, tunnels,
 };
 use super::response::{CommandResult, json, object};
 use super::{Admin, environment};
@@ -79,6 +79,8 @@ pub const COMMANDS: &[Command] = &[
         json(admin.connections())
     })
     .text(Admin::connections_text),
+    client_port(&["console_exchange"], Right::Login, tunnels::exchange),
+    client_port(&["console_open"], Right::Login, tunnels::open).audited(),
     client_port(&["diagnosis"], Right::ChangeAll, diagnosis::run),
     public(&["dirs"], |admin, _| {
         let (snapshots, logs) = admin.directory_sizes();

@@ -100,11 +100,12 @@ impl Call {
         let text = match self.session.refusal {
             None => return Ok(()),
             Some(Refusal::LoginRequired) => {
-                "Log in to see nodes: this server requires one of the schemes in enforce.auth.schemes."
+                "Log in to see nodes: this server requires one of the schemes in enforce.auth.schemes. \
+                 `roo console` uses the login of the command line."
             }
             Some(Refusal::CertificateRequired) => {
-                "This server's clients need a certificate. To see nodes, use HTTPS with one that the \
-             client port accepts. If everybody who reaches this port may see them, set \
+                "This server's clients need a certificate. To see nodes, run `roo console` with one. \
+                 If everybody who reaches this port may see them, set \
              admin.api.enabled=true."
             }
             Some(Refusal::UnknownProxy) => {

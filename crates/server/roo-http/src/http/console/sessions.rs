@@ -138,6 +138,9 @@ impl ConsoleSessions {
             .filter(|id| id.scheme != SUPER)
             .cloned()
             .collect();
+        if let Some(opener) = &caller.principal {
+            principal = opener.clone();
+        }
         let writing = entry.as_ref().and_then(|entry| entry.writing_until);
         let writing = writing.and_then(|until| until.checked_duration_since(now));
         let cookie = sent_cookie.or_else(random).unwrap_or_default();

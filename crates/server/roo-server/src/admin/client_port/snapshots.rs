@@ -75,7 +75,9 @@ impl Transfers {
 }
 
 pub(in crate::admin) fn begin(context: &mut Context, call: &Call) -> Result<Reply, String> {
-    let Context { admin, transfers } = context;
+    let Context {
+        admin, transfers, ..
+    } = context;
     if transfers.open.len() >= MAX_TRANSFERS {
         Counters::inc(&admin.shared.stats.counters.admin_transfers);
         return Err("other snapshots are being read from this server: try again later".into());
@@ -96,7 +98,9 @@ pub(in crate::admin) fn begin(context: &mut Context, call: &Call) -> Result<Repl
 }
 
 pub(in crate::admin) fn read(context: &mut Context, call: &Call) -> Result<Reply, String> {
-    let Context { admin, transfers } = context;
+    let Context {
+        admin, transfers, ..
+    } = context;
     let number = |name| {
         let parse_error = |_| format!("{name}: not a number");
         call.required(name)?.parse::<u64>().map_err(parse_error)
