@@ -22,6 +22,8 @@ COPY --from=files --chown=1000:1000 /empty/ /data/
 COPY --from=files --chown=1000:1000 /empty/ /datalog/
 COPY --from=files --chown=1000:1000 /empty/ /logs/
 ENV PATH=/usr/bin
+# For `roo init` and `roo join`.
+ENV ROO_DIR=/data/ensemble
 USER 1000:1000
 # New data only needs /data. Compose passes an anonymous volume with existing logs on to the next
 # container only if its image declares /datalog, too.

@@ -16,13 +16,13 @@ const GROUPS: [(&str, &str); 9] = [
         "Coordinate apps",
         "lock elect counter barrier member wait-for",
     ),
-    ("Run servers", "server ensemble observe migrate"),
+    ("Run servers", "server init join ensemble observe migrate"),
     ("Monitor", "status doctor top console ping bench"),
     ("Administer", "config reconfig leader client session quota"),
     ("Back up, repair", "backup restore recover log snapshot"),
     (
         "Security, other",
-        "cert encryption whoami version completions",
+        "cert token encryption whoami version completions",
     ),
 ];
 

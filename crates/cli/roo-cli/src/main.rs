@@ -5,6 +5,7 @@
 //!
 //! - `help`: the overviews of all commands
 //! - `server`: `roo server`, with its logging, signal handling and container support
+//! - `setup`: runs the server of `roo init` and `roo join`
 //! - `observe`: `roo observe`, an observer that isn't in the ensemble's configuration
 //! - `recover`: `roo recover`, to continue without lost servers or files
 //! - `bench`: `roo bench`
@@ -17,6 +18,7 @@ mod help;
 mod observe;
 mod recover;
 mod server;
+mod setup;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -56,6 +58,16 @@ struct Arguments {
 enum Command {
     /// Run a server.
     Server(server::ServerArguments),
+    /// Start a secure ensemble, and print the command for the other hosts.
+    ///
+    /// Run it again to start this host's server again.
+    Init(roo_ops::setup::InitArguments),
+    /// Add this host to an ensemble of `roo init`.
+    ///
+    /// Run it again to continue after an interruption, or to start this host's server again.
+    Join(roo_ops::setup::JoinArguments),
+    /// Create, list and revoke the tokens for `roo join`.
+    Token(roo_ops::setup::tokens::TokenArguments),
     /// Run an ensemble on this machine, for development.
     Ensemble(ensemble::EnsembleArguments),
     /// Show or check transaction logs, also Apache ZooKeeper's.
@@ -235,6 +247,7 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         Some(Command::Coordination(command)) => coordination::run(command, &global),
         Some(Command::Mirror(arguments)) => mirror::run(arguments, &global),
         Some(Command::Console(arguments)) => console::run(arguments, &global, json),
+        Some(Command::Token(arguments)) => roo_ops::setup::tokens::run(arguments, &global, json),
         Some(Command::Top(arguments)) => top::run(arguments, &global),
         Some(Command::Doctor(arguments)) => doctor::run(arguments, &global),
         Some(Command::Migrate(arguments)) => migrate::run(arguments, &global, json),
@@ -258,6 +271,8 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         command if global.is_given() => Err(misplaced_options_error(command.is_some())),
         None => print_help(),
         Some(Command::Server(arguments)) => server::run(&arguments),
+        Some(Command::Init(arguments)) => Ok(setup::init(arguments, json)?),
+        Some(Command::Join(arguments)) => Ok(setup::join(&arguments, json)?),
         Some(Command::Recover(arguments)) => recover::run(arguments, json),
         Some(Command::Cert(arguments)) => cert::run(&arguments, json),
         Some(Command::Log(arguments)) => files::logs(&arguments),

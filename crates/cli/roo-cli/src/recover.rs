@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: RecoverArguments, json: bool) -> Result<(), Failure
 
 /// If root runs the command, starts it again as the server's user. The server couldn't use files
 /// that belong to root.
-fn become_server_user(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn become_server_user(dir: &Path) -> Result<(), Failure> {
     let owner = data_dir::owner(dir).filter(|(user, _)| geteuid().is_root() && *user != 0);
     let Some((user, group)) = owner else {
         return Ok(());

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use clap::{Args, FromArgMatches};
 use roo_config::parse::Settings;
 use roo_config::{ConfigError, LogFormat, ServerConfig};
+use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_http::ServerWithHttp;
 use roo_os::process::raise_descriptor_limit;
 use roo_proto::ids::Zxid;
@@ -282,7 +283,10 @@ fn configure(
 ) -> Result<ServerConfig, ConfigError> {
     let variables = || std::env::vars_os().filter(|_| !arguments.supervised);
     settings.java_variables(variables());
-    if arguments.config.container {
+    let host = HostDir::from_environment();
+    if arguments.config.container && host.is_complete() {
+        settings.read_file(&host.path(CONFIG))?;
+    } else if arguments.config.container {
         Container::from_environment(arguments.is_probe()).configure(settings)?;
     }
     match arguments.config.what.as_slice() {

@@ -22,8 +22,8 @@ use link::{EnsembleLinks, ServerLink};
 
 /// The paragraph of the help text that says who may run these commands.
 const PERMISSIONS_HELP: &str = "Run this on the server's machine as the user who runs the server, or log in as a \
-superuser: set ROO_AUTH=digest:super:PASSWORD, for example. Other users of that machine may only do \
-this while no ACL protects any node from them.";
+superuser: set ROO_AUTH=digest:super:PASSWORD, for example. Clients with SASL or a \
+certificate may use it if they can change every node.";
 
 /// Arguments of `roo client`.
 #[derive(Args, Debug)]

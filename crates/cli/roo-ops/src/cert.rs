@@ -2,6 +2,8 @@
 //! is one PEM file that also contains its private key, so that it can be used as a key store by
 //! RooKeeper and Apache ZooKeeper.
 
+mod client;
+
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -12,6 +14,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use roo_credentials::host_dir::{CA, CA_KEY, HostDir};
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal;
@@ -58,7 +61,9 @@ enum Command {
         #[arg(long, default_value_t = 365)]
         days: u32,
     },
-    /// Create a client's certificate, as client-NAME.pem.
+    /// Create an application's credentials, and print its settings.
+    ///
+    /// On a host of `roo init`, the ensemble's CA signs them, unless --dir has another.
     Client {
         /// Name of the user or program, such as alice or CN=alice,OU=ops
         name: String,
@@ -110,9 +115,6 @@ struct CheckArguments {
     ca_password_file: Option<PathBuf>,
 }
 
-const CA: &str = "ca.pem";
-const CA_KEY: &str = "ca-key.pem";
-
 /// Runs a subcommand.
 pub fn run(arguments: &CertArguments, json: bool) -> Result<(), Failure> {
     let (dir, out) = (&arguments.dir, &mut Output::new(json));
@@ -120,7 +122,7 @@ pub fn run(arguments: &CertArguments, json: bool) -> Result<(), Failure> {
     match &arguments.command {
         Command::Ca { name, days } => create_authority(dir, name, valid(*days), out)?,
         Command::Server { names, days } => issue_server(dir, names, valid(*days), out)?,
-        Command::Client { name, days } => issue_client(dir, name, valid(*days), out)?,
+        Command::Client { name, days } => client::issue(dir, name, valid(*days), out)?,
         Command::Renew { files, days } => {
             for file in files {
                 renew(dir, file, valid(*days), out)?;
@@ -147,7 +149,7 @@ fn create_authority(dir: &Path, name: &str, validity: Validity, out: &mut Output
     }
     create_dir(dir)?;
     let authority = Authority::create(name, validity).map_err(issuance_error)?;
-    create_file(&key, &authority.key(), PRIVATE_MODE)?;
+    create_file(&key, authority.key(), PRIVATE_MODE)?;
     create_file(&certificate, authority.certificate(), PUBLIC_MODE)?;
     let text = format!(
         "{}: copy it to every server and client\n{}: keep it secret, and away from the servers\n\
@@ -178,11 +180,11 @@ pub(crate) fn create_for_development(dir: &Path) -> Result<()> {
     for (file, issued) in [(server_file, server), (client_file, client)] {
         create_file(
             &file,
-            &issued.map_err(issuance_error)?.key_store(),
+            issued.map_err(issuance_error)?.key_store(),
             PRIVATE_MODE,
         )?;
     }
-    create_file(&dir.join(CA_KEY), &authority.key(), PRIVATE_MODE)?;
+    create_file(&dir.join(CA_KEY), authority.key(), PRIVATE_MODE)?;
     // Write the CA's certificate last: its existence signals that the other files are complete.
     create_file(&ca, authority.certificate(), PUBLIC_MODE)
 }
@@ -199,7 +201,7 @@ fn issue_server(dir: &Path, names: &[String], validity: Validity, out: &mut Outp
     let issued = load_authority(dir)?
         .server(&names, validity)
         .map_err(issuance_error)?;
-    create_file(&file, &issued.key_store(), PRIVATE_MODE)?;
+    create_file(&file, issued.key_store(), PRIVATE_MODE)?;
     let display_path = absolute(&file);
     let ca = absolute(&dir.join(CA));
     let text = format!(
@@ -220,37 +222,6 @@ fn issue_server(dir: &Path, names: &[String], validity: Validity, out: &mut Outp
         text,
         &json!({ "file": display_path, "ca": ca, "valid_to": rfc3339(validity.to) }),
     )?;
-    Ok(())
-}
-
-fn issue_client(dir: &Path, name: &str, validity: Validity, out: &mut Output) -> Result<()> {
-    let common_name = name
-        .split(',')
-        .find_map(|part| part.trim().strip_prefix("CN="));
-    let file = new_certificate_path(dir, "client", common_name.unwrap_or(name))?;
-    let issued = load_authority(dir)?
-        .client(name, validity)
-        .map_err(issuance_error)?;
-    create_file(&file, &issued.key_store(), PRIVATE_MODE)?;
-    let display_path = absolute(&file);
-    let ca = absolute(&dir.join(CA));
-    let id = describe(&issued.certificates)?.subject;
-    let text = format!(
-        "{}: valid until {}; copy it and {CA} to the client\n\n\
-         For roo:\n\
-         export ROO_CA={ca} ROO_CERT={display_path}\n\n\
-         For Java clients:\n\
-         zookeeper.client.secure=true\n\
-         zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty\n\
-         zookeeper.ssl.keyStore.location={display_path}\n\
-         zookeeper.ssl.trustStore.location={ca}\n\n\
-         In ACLs, the client is x509:{id}",
-        file.display(),
-        date(validity.to),
-    );
-    let object =
-        json!({ "file": display_path, "ca": ca, "subject": id, "valid_to": rfc3339(validity.to) });
-    out.result(text, &object)?;
     Ok(())
 }
 
@@ -276,14 +247,10 @@ fn renew(dir: &Path, file: &Path, validity: Validity, out: &mut Output) -> Resul
         },
         validity,
     };
-    let issued = load_authority(dir)?
-        .issue(&request)
-        .map_err(issuance_error)?;
-    let new = file.with_extension("pem.new");
-    // An interrupted renewal may have left this file behind.
-    let _ = fs::remove_file(&new);
-    create_file(&new, &issued.key_store(), PRIVATE_MODE)?;
-    fs::rename(&new, file).with_context(|| format!("cannot replace {display_path}"))?;
+    let authority = load_authority(dir)?;
+    let issued = authority.issue(&request).map_err(issuance_error)?;
+    client::renew_pkcs12(file, &issued, &authority)?;
+    client::replace(file, issued.key_store().as_bytes())?;
     let object = json!({ "file": absolute(file), "valid_to": rfc3339(validity.to) });
     out.result(
         format_args!("{display_path}: valid until {}", date(validity.to)),
@@ -375,8 +342,22 @@ fn check(dir: &Path, arguments: &CheckArguments, json: bool) -> Result<()> {
     Ok(())
 }
 
-/// Reads the authority that `roo cert ca` has created.
+/// Whether the CA of `roo init` signs, because `dir` has no other.
+fn uses_ensemble_ca(dir: &Path, host: &HostDir) -> bool {
+    host.is_complete()
+        && read(&dir.join(CA))
+            .ok()
+            .is_none_or(|own| host.read(CA).is_ok_and(|it| it == own))
+}
+
+/// Reads the authority that `roo cert ca` or `roo init` has created.
 fn load_authority(dir: &Path) -> Result<Authority> {
+    let host = HostDir::from_environment();
+    let dir = if uses_ensemble_ca(dir, &host) {
+        &host.0
+    } else {
+        dir
+    };
     let (certificate, key) = (dir.join(CA), dir.join(CA_KEY));
     if !certificate.exists() {
         bail!(Failure::usage(format!(
@@ -420,11 +401,11 @@ const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
 
 /// Writes a new file; an existing one is never overwritten.
-fn create_file(file: &Path, text: &str, mode: u32) -> Result<()> {
+fn create_file(file: &Path, content: impl AsRef<[u8]>, mode: u32) -> Result<()> {
     let mut options = OpenOptions::new();
     let opened = options.write(true).create_new(true).mode(mode).open(file);
     let written = opened.and_then(|mut opened: File| {
-        opened.write_all(text.as_bytes())?;
+        opened.write_all(content.as_ref())?;
         opened.sync_all()
     });
     written.map_err(|error| {

@@ -9,6 +9,7 @@
 //! - [`cert`], [`encryption`]: certificates for TLS, and keys for files.
 //! - [`ensemble`]: `roo status`, `roo leader`, and servers for development and tests.
 //! - [`console`]: opens the web console with the command line's credentials.
+//! - [`setup`]: `roo init`, `roo join` and `roo token`.
 //! - [`doctor`]: finds problems.
 //! - `backup_source`: reads a backup as of a point in time.
 //! - [`files`]: `roo log` and `roo snapshot`.
@@ -31,4 +32,5 @@ pub mod pre_stop;
 pub mod quota;
 pub mod restore;
 pub mod servers;
+pub mod setup;
 pub mod top;

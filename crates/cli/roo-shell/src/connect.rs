@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use roo_client::hosts::{self, Servers};
 use roo_client::{Client, Error, ErrorKind, Options};
+use roo_credentials::host_dir::{CLIENT_CONFIG, HostDir};
 use roo_proto::feature::MissingFeature;
 use roo_units::parse_duration;
 
@@ -24,7 +25,7 @@ const DEFAULT_SERVERS: &str = "127.0.0.1:2181";
 #[command(next_help_heading = "Connection")]
 pub struct ConnectArguments {
     /// Connect string, with an optional chroot: HOST:PORT,HOST:PORT/CHROOT or dns-srv://NAME/CHROOT
-    /// [default: $ROO_SERVERS or 127.0.0.1:2181]
+    /// [default: $ROO_SERVERS, this host's server after `roo init`, or 127.0.0.1:2181]
     #[arg(short = 's', long = "server", value_name = "HOSTS")]
     pub server: Option<String>,
     /// Session timeout, as 10s or 500ms [default: 30s]
@@ -74,7 +75,9 @@ impl ConnectArguments {
 
     /// Whether the command line or the environment specifies servers.
     pub fn specifies_servers(&self) -> bool {
-        self.server.is_some() || env_var("ROO_SERVERS").is_some()
+        self.server.is_some()
+            || env_var("ROO_SERVERS").is_some()
+            || self.security.server().is_some()
     }
 
     /// The connection string: from the command line, the environment, or the default.
@@ -83,7 +86,47 @@ impl ConnectArguments {
         if let Some(given) = &self.server {
             return given.clone();
         }
-        env_var("ROO_SERVERS").unwrap_or_else(|| DEFAULT_SERVERS.to_owned())
+        env_var("ROO_SERVERS")
+            .or_else(|| self.security().server())
+            .unwrap_or_else(|| DEFAULT_SERVERS.to_owned())
+    }
+
+    /// The options for the operator of a host that `roo init` or `roo join` has set up.
+    pub fn for_operator(dir: &HostDir) -> Self {
+        let security = SecurityArguments {
+            client_configuration: Some(dir.path(CLIENT_CONFIG)),
+            ..SecurityArguments::default()
+        };
+        Self {
+            server: security.server(),
+            security,
+            ..Self::default()
+        }
+    }
+
+    /// The same options for another server of the ensemble.
+    #[must_use]
+    pub fn for_server(&self, address: &str) -> Self {
+        Self {
+            server: Some(address.to_owned()),
+            security: self.security(),
+            ..self.clone()
+        }
+    }
+
+    /// The security options. Without any, a host of `roo init` uses the operator's credentials, unless the
+    /// user has named a server with another port.
+    fn security(&self) -> SecurityArguments {
+        if self.security.is_configured() || !self.auth.is_empty() {
+            return self.security.clone();
+        }
+        let operator = Self::for_operator(&HostDir::from_environment());
+        let port = |servers: &str| Some(servers.split('/').next()?.rsplit_once(':')?.1.to_owned());
+        let named = self.server.clone().or_else(|| env_var("ROO_SERVERS"));
+        match operator.server {
+            Some(own) if named.is_none_or(|named| port(&named) == port(&own)) => operator.security,
+            _ => SecurityArguments::default(),
+        }
     }
 
     /// Returns the connection string. Fails if only the misspelt `ROO_SERVER` is set: otherwise the
@@ -124,7 +167,7 @@ impl ConnectArguments {
         options.connect_timeout = options.first_connection_wait.min(options.connect_timeout);
         options.auth = self.auth.clone();
         options.read_only = self.read_only;
-        self.security.apply(&mut options)?;
+        self.security().apply(&mut options)?;
         Ok(options)
     }
 
@@ -195,6 +238,8 @@ impl ConnectArguments {
                 }
                 let advice = if self.specifies_servers() {
                     "check the address, and whether the server is running"
+                } else if HostDir::from_environment().is_complete() {
+                    "start this host's server, or name another with --server HOST:PORT"
                 } else {
                     "start a server with `roo server`, or name one with --server HOST:PORT"
                 };

@@ -230,6 +230,10 @@ pub fn parse_srvr(reply: &str) -> Result<ServerStatus, ProbeError> {
         Role::Unknown if reply.contains("not in the whitelist") => {
             "srvr is not allowed: add it to 4lw.commands.whitelist"
         }
+        // A TLS alert.
+        Role::Unknown if reply.starts_with("\x15\x03") => {
+            "this port needs TLS: see --tls and --client-configuration"
+        }
         Role::Unknown => "this is not a ZooKeeper server: check host and port",
         _ => return Ok(status),
     };

@@ -1,8 +1,12 @@
 //! The credentials of servers and operators, in the formats that the server and the commands share.
 //!
 //! - [`admin_token`][]: gives the commands for a server to whoever can read its data directory
+//! - [`host_dir`][]: the files that `roo init` and `roo join` create, and the renewal of certificates
+//! - [`join`][]: tokens and messages with which a host joins
 
 pub mod admin_token;
+pub mod host_dir;
+pub mod join;
 
 use std::io;
 

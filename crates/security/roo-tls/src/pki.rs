@@ -70,6 +70,31 @@ pub struct IssuedCertificate {
 }
 
 impl IssuedCertificate {
+    /// A PKCS#12 file that is both the key store and, with the PEM certificate `ca`, the trust store.
+    pub fn pkcs12(&self, ca: &str, password: &str) -> Result<Vec<u8>, PkiError> {
+        use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
+        let (key, own, ca) = (
+            KeyPair::from_pem(&self.key)?,
+            to_der(&self.certificates)?,
+            to_der(ca)?,
+        );
+        let write = || {
+            let chain = PrivateKeyChain::new(
+                "1",
+                PrivateKey::from_der(key.serialized_der())?,
+                [Certificate::from_der(&own)?],
+            );
+            let mut store = KeyStore::new();
+            store.add_entry("client", KeyStoreEntry::PrivateKeyChain(chain));
+            store.add_entry(
+                "ca",
+                KeyStoreEntry::Certificate(Certificate::from_der(&ca)?),
+            );
+            store.writer(password).write()
+        };
+        write().map_err(|error| PkiError(error.to_string()))
+    }
+
     /// The content of a PEM key store.
     pub fn key_store(&self) -> String {
         format!("{}{}", self.key, self.certificates)
@@ -100,6 +125,18 @@ impl Authority {
     /// Reads the authority's certificate and private key.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, PkiError> {
         let key = KeyPair::from_pem(key)?;
+        let der = to_der(certificate)?;
+        if *parse(&der)
+            .map_err(PkiError)?
+            .public_key()
+            .subject_public_key
+            .data
+            != *key.public_key_raw()
+        {
+            return Err(PkiError(
+                "the key doesn't belong to the CA's certificate".into(),
+            ));
+        }
         Ok(Self {
             issuer: Issuer::from_ca_cert_pem(certificate, key)?,
             certificate: certificate.to_owned(),
@@ -184,8 +221,7 @@ impl Authority {
     ) -> Result<String, PkiError> {
         let mut revoked_certs = Vec::new();
         for issued in revoked {
-            let certificate = CertificateDer::from_pem_slice(issued.certificates.as_bytes())
-                .map_err(|error| PkiError(error.to_string()))?;
+            let certificate = to_der(&issued.certificates)?;
             let parsed = parse(&certificate).map_err(PkiError)?;
             revoked_certs.push(RevokedCertParams {
                 serial_number: SerialNumber::from_slice(parsed.raw_serial()),
@@ -204,6 +240,11 @@ impl Authority {
         };
         Ok(list.signed_by(&self.issuer)?.pem()?)
     }
+}
+
+fn to_der(certificate: &str) -> Result<CertificateDer<'static>, PkiError> {
+    CertificateDer::from_pem_slice(certificate.as_bytes())
+        .map_err(|error| PkiError(error.to_string()))
 }
 
 /// Generates a P-256 key, which makes handshakes several times cheaper than P-384.

@@ -17,6 +17,7 @@ use super::ensemble::EnsembleConfig;
 use super::metrics::MetricsSettings;
 use super::peer_login::PeerLoginConfig;
 use super::peer_tls::PeerTlsConfig;
+use super::pki::PkiSettings;
 use super::scrub::ScrubSettings;
 use super::table::{self, Key, Status};
 use super::throttling::{ConnectionThrottle, RequestThrottle};
@@ -38,6 +39,7 @@ const SECTIONS: &[(&str, &[&[Key]])] = &[
     ("Scrubbing", &[ScrubSettings::KEYS]),
     ("Continuous backups", &[BackupSettings::KEYS]),
     ("Traces", &[TraceSettings::KEYS]),
+    ("Ensembles of `roo init`", &[PkiSettings::KEYS]),
     ("TLS for clients", &[ClientTlsConfig::KEYS]),
     ("Admin server", &[AdminConfig::KEYS]),
     (ENSEMBLES, &[EnsembleConfig::KEYS]),
@@ -541,6 +543,7 @@ mod tests {
         check_defaults(AuditSettings::KEYS, AuditSettings::read);
         check_defaults(MetricsSettings::KEYS, MetricsSettings::read);
         check_defaults(EncryptionSettings::KEYS, EncryptionSettings::read);
+        check_defaults(PkiSettings::KEYS, PkiSettings::read);
         check_defaults(ScrubSettings::KEYS, ScrubSettings::read);
         check_defaults(BackupSettings::KEYS, BackupSettings::read);
         check_defaults(ClientTlsConfig::KEYS, ClientTlsConfig::read);

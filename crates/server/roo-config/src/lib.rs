@@ -4,7 +4,7 @@
 //! - [`table`][]: declares settings, and `read` parses their values
 //! - [`ServerConfig`][]: all settings, with a module for each topic:
 //!   - clients: `port`, `client_tls`, `auth`, `jaas_location`, `client_limits`, `throttling`
-//!   - other servers: `ensemble`, `peer_tls`, `peer_login`
+//!   - other servers: `ensemble`, `peer_tls`, `peer_login`, `pki`
 //!   - files: `encryption`, `scrub`, `backup`
 //!   - operators: `admin`, `metrics`, `audit`, `traces`
 //! - [`keys`][]: lists and documents all keys
@@ -35,6 +35,7 @@ pub mod peer_certificates;
 pub mod peer_login;
 pub mod peer_secret;
 pub mod peer_tls;
+pub mod pki;
 pub mod port;
 pub mod properties;
 pub(crate) mod read;
@@ -61,6 +62,7 @@ use client_tls::ClientTlsConfig;
 use encryption::EncryptionSettings;
 use ensemble::EnsembleConfig;
 use metrics::MetricsSettings;
+use pki::PkiSettings;
 use read::{
     ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, size, within,
     yes_or_no,
@@ -126,6 +128,7 @@ settings! {
         backup: BackupSettings = BackupSettings::default(),
         /// Regular checks of the files.
         scrub: ScrubSettings = ScrubSettings::default(),
+        pki: PkiSettings = PkiSettings::default(),
         /// How metrics are exported.
         metrics: MetricsSettings = MetricsSettings::default(),
         /// How files are encrypted.

@@ -22,6 +22,7 @@ use super::client_tls::ClientTlsConfig;
 use super::dynamic::is_member_key;
 use super::encryption::EncryptionSettings;
 use super::keys::redacted;
+use super::pki::PkiSettings;
 use super::read::{flag, one_of, within};
 use super::scrub::ScrubSettings;
 use super::table::{KEY_COMMAND, Setting, Status, Values};
@@ -299,6 +300,7 @@ impl Settings {
         config.metrics = self.metrics()?;
         config.encryption = EncryptionSettings::read(&self.values)?;
         config.backup = BackupSettings::read(&self.values)?;
+        config.pki = PkiSettings::read(&self.values)?;
         config.scrub = ScrubSettings::read(&self.values)?;
         config.admin = self.admin()?;
         config.client_tls = ClientTlsConfig::read(&self.values)?;

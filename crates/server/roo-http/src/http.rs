@@ -18,6 +18,7 @@
 //! - `commands`: admin commands; `data_commands`, `snapshot` and `restore` need a login
 //! - `api`: the API for clients
 //! - `console`: the web console
+//! - `join`: the port for `roo join`
 
 mod api;
 mod authorization;
@@ -27,6 +28,7 @@ mod console;
 mod cross_origin;
 mod data_commands;
 mod header_frames;
+mod join;
 mod listener;
 mod port;
 mod probes;
@@ -117,6 +119,17 @@ impl HttpServer {
         ports.map(run).collect()
     }
 
+    /// Opens the port for `roo join`, if there is one.
+    ///
+    /// # Errors
+    /// When the port can't be used, or the system refuses to create a thread.
+    pub(crate) fn start_join(config: &ServerConfig) -> Result<Option<Self>, PortError> {
+        let run = |(listener, port)| {
+            Self::run(Source::Port(listener), &port, config.memory, RouteSet::Join)
+        };
+        port::open_join(config)?.map(run).transpose()
+    }
+
     /// Serves the tunnels of `roo console`, on a thread that the first one starts.
     pub(crate) fn for_tunnels(backend: Backend) -> Arc<TunnelServer> {
         let started = OnceLock::new();
@@ -159,6 +172,7 @@ impl HttpServer {
             RouteSet::All => "http",
             RouteSet::Metrics => "metrics",
             RouteSet::Console => "console",
+            RouteSet::Join => "join",
         };
         let thread = spawn(name, move || {
             if let Err(error) = serve(source, &acceptor, stopped) {

@@ -44,6 +44,7 @@ pub struct ServerWithHttp {
     /// The ports for Prometheus.
     metrics: Vec<HttpServer>,
     tunnels: Arc<TunnelServer>,
+    join: Option<HttpServer>,
 }
 
 impl ServerWithHttp {
@@ -56,6 +57,7 @@ impl ServerWithHttp {
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
         let metrics = HttpServer::start_metrics(bound.config())?;
+        let join = HttpServer::start_join(bound.config())?;
         // Attach the backend in this callback, before clients are served: callers treat a response
         // on the client port as a sign that the HTTP ports are ready.
         let (server, (backend, tunnels)) = bound.start(problems, |server| {
@@ -67,7 +69,7 @@ impl ServerWithHttp {
                 gateway,
                 snapshots: server.snapshots(),
             };
-            for port in http.iter().chain(&metrics) {
+            for port in http.iter().chain(&metrics).chain(&join) {
                 port.attach_backend(backend.clone());
             }
             let tunnels = HttpServer::for_tunnels(backend.clone());
@@ -80,6 +82,7 @@ impl ServerWithHttp {
             http,
             metrics,
             tunnels,
+            join,
         })
     }
 
@@ -117,6 +120,6 @@ impl ServerWithHttp {
     /// Stops the server. The HTTP ports stay open until clients have received their last replies.
     pub fn stop(self) {
         self.server
-            .stop_with(|| drop((self.http, self.metrics, self.tunnels)));
+            .stop_with(|| drop((self.http, self.metrics, self.tunnels, self.join)));
     }
 }

@@ -140,6 +140,9 @@ keys:
   backup.maxUnsavedBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   traces.endpoint: {}
   traces.ratio: {expected: 'a number from 0 to 1', pattern: '^([0-9]*[.]?[0-9]+(e-?[0-9]+)?)$', min: 0, max: 1}
+  pki.dir: {}
+  pki.lifetimeMs: {expected: 'a whole number from 20000 to 315360000000', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 20000, max: 315360000000}
+  pki.joinPort: {expected: 'a whole number from 0 to 65535', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 65535}
   secureClientPort: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   secureClientPortAddress: {}
   client.portUnification: {expected: 'true or false', pattern: '^((?i)true|false)$'}
@@ -171,6 +174,7 @@ keys:
   ssl.authProvider: {expected: 'x509 or nothing', pattern: '^(x509|)$'}
   X509AuthenticationProvider.superUser: {}
   netty.server.outstandingHandshake.limit: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
+  security.strict: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   admin.enableServer: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   admin.serverAddress: {}
   admin.serverPort: {expected: 'a whole number from 0 to 65535', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 65535}

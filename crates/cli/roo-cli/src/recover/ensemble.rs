@@ -56,8 +56,7 @@ pub(super) fn recover(data_dir: &Path, dialogue: Dialogue) -> Result<(), Failure
         text += &format!(" Not in sync yet: {}.", names(behind));
     }
     if next.voters().count() < active.voters().count() {
-        text +=
-            " Add servers with `roo member add`. If lost ones return, start them one at a time.";
+        text += " Add servers with `roo member add` or `roo join`. If lost ones return, start them one at a time.";
     }
     dialogue.finish(
         &text,

@@ -27,7 +27,7 @@ enum Kind {
     Silent,
     /// Needs a server, and more than a standalone one or a single run to succeed.
     Special,
-    /// Controls the servers of `roo ensemble up`.
+    /// Starts or controls servers on this machine.
     Local,
 }
 
@@ -115,6 +115,11 @@ const SAMPLES: &[(&str, &str, Kind)] = &[
     ("completions", "fish", Offline),
     ("watch", "/a --count 1", Special),
     ("reconfig", "-remove 9", Special),
+    ("token create", "", Special),
+    ("token list", "", Online),
+    ("token revoke", "1", Special),
+    ("init", "", Local),
+    ("join", "", Local),
     ("console", "", Special),
     ("leader transfer", "", Special),
     ("member add", "9=127.0.0.1:1", Special),

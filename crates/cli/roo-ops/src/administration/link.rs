@@ -59,9 +59,7 @@ impl ServerLink {
         server: NamedServer,
     ) -> Result<Self, Failure> {
         let server = prefer_loopback(connect, server).await;
-        let mut connect = connect.clone();
-        connect.server = Some(server.address.clone());
-        let client = connect.connect().await?;
+        let client = connect.for_server(&server.address).connect().await?;
         Ok(Self { server, client })
     }
 
@@ -104,7 +102,8 @@ impl ServerLink {
                      the server's machine, as the user who runs it".to_owned()
                 });
                 Failure::failed(format!(
-                    "{name} refuses: {why}. To log in, set ROO_AUTH=digest:super:PASSWORD, for example"
+                    "{name} refuses: {why}. To log in, set ROO_AUTH=digest:super:PASSWORD, for example; \
+                     after `roo init`, use the credentials from `roo cert client operator`"
                 ))
             }
             _ => Failure::from(error.clone()),

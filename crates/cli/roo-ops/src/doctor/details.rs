@@ -4,7 +4,9 @@ use futures_util::future::join_all;
 use roo_config::keys;
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::Failure;
-use roo_status::health::{Details, EnsembleHealth, NoDetails, ProbeScope, ServerReport, check};
+use roo_status::health::{
+    Details, EnsembleHealth, NoDetails, ProbeScope, ServerReport, check, warning,
+};
 use roo_status::responses::Diagnosis;
 use roo_status::status::Role;
 use serde_json::Value;
@@ -35,10 +37,33 @@ pub(super) async fn check_with_details(
         });
     });
     join_all(requests).await;
-    Ok(check(
-        health.servers,
-        ProbeScope::Discovered(health.ensemble),
-    ))
+    let mut health = check(health.servers, ProbeScope::Discovered(health.ensemble));
+    let is_refused = health
+        .servers
+        .iter()
+        .all(|it| matches!(it.details, Some(Err(NoDetails::Refused(_)))));
+    if is_refused && serves_strangers(connect).await.unwrap_or(false) {
+        health.findings.push(warning(
+            "open to strangers: this command could read without a login",
+            "only ACLs and firewalls protect the data",
+            "run this on a server's machine to see what is open",
+        ));
+    }
+    Ok(health)
+}
+
+/// Whether a server that isn't on loopback serves this command, although it has no credentials.
+async fn serves_strangers(connect: &ConnectArguments) -> Result<bool, Failure> {
+    let options = connect.options()?;
+    if options.login.is_some() || options.tls.is_some_and(|it| it.certificate().is_some()) {
+        return Ok(false);
+    }
+    connect
+        .with_client(async |client| {
+            client.sync("/").await?;
+            Ok(client.server().is_some_and(|it| !it.ip().is_loopback()))
+        })
+        .await
 }
 
 async fn fetch(connect: &ConnectArguments, server: NamedServer) -> Result<Details, Failure> {

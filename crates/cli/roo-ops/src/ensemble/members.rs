@@ -123,7 +123,7 @@ pub fn run(
 }
 
 /// Returns the fields of [`MemberProgress::Done`].
-async fn change(
+pub(crate) async fn change(
     remove: Option<i64>,
     add: Option<&str>,
     connect: &ConnectArguments,

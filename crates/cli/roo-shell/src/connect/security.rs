@@ -116,6 +116,28 @@ impl SecurityArguments {
         }
     }
 
+    /// Whether an option or a variable says how to connect.
+    pub(crate) fn is_configured(&self) -> bool {
+        let mut names = VARIABLES
+            .iter()
+            .map(|(name, _)| *name)
+            .chain([JAVA_FLAGS, CONFIGURATION_VARIABLE]);
+        *self != Self::default() || names.any(|name| variable(name).is_some())
+    }
+
+    /// The connect string in the configuration file. [`Self::apply`] reports problems with that file.
+    pub(crate) fn server(&self) -> Option<String> {
+        let file = self
+            .client_configuration
+            .clone()
+            .or_else(|| variable(CONFIGURATION_VARIABLE).map(PathBuf::from))?;
+        let properties = roo_config::properties::parse(&std::fs::read(file).ok()?).ok()?;
+        properties
+            .into_iter()
+            .rfind(|it| it.key == "server")
+            .map(|it| it.value)
+    }
+
     /// Adds TLS, the login and the credentials to the client's options.
     pub(crate) fn apply(&self, options: &mut Options) -> Result<(), Failure> {
         self.settings(&variable)?.apply(options)
@@ -253,7 +275,12 @@ impl Settings {
         let properties = roo_proto::properties::parse(&text).map_err(|(line, expected)| {
             Failure::usage(format!("{display_path}:{line}: expected {expected}"))
         })?;
-        for property in properties {
+        for mut property in properties {
+            // Files beside this one can be copied together with it.
+            let beside = path.with_file_name(&property.value);
+            if matches!(&*property.key, "ca" | "cert" | "key") && beside.is_file() {
+                property.value = beside.display().to_string();
+            }
             let origin = format!("{display_path}:{}", property.line);
             if !self.set(&property.key, &property.value, &origin)? {
                 let text = format!("roo: {origin}: {} is unknown and ignored", property.key);
@@ -269,6 +296,8 @@ impl Settings {
         let invalid = |problem: &str| Failure::usage(format!("{origin}: {key}: {problem}"));
         let as_bool = || parse_bool(value).ok_or_else(|| invalid("expected true or false"));
         match key {
+            // See `SecurityArguments::server`.
+            "server" => {}
             "tls" => self.is_secure = Some(as_bool()?),
             "ca" => {
                 self.ssl.trust_store = StoreKeys::at(value);

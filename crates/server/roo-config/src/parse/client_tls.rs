@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use roo_proto::ensemble::Member;
+use roo_tls::{ClientAuth, TlsSettings};
 
 use super::{ConfigResult, Settings};
 use crate::ServerConfig;
@@ -102,6 +103,21 @@ impl Settings {
     fn client_certificates(&mut self, config: &mut ServerConfig) -> ConfigResult<()> {
         let tls = self.server_tls(PREFIX, config.client_tls.tls_settings());
         config.client_tls.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);
+        if config.pki.dir.is_some() && config.pki.join_port != 0 {
+            // Without ACLs, any client could add a token, and get the CA's key.
+            if config.skip_acl {
+                return Err(self.custom_error(
+                    "pki.joinPort",
+                    "join tokens need ACLs: remove this key or skipACL",
+                ));
+            }
+            let settings = TlsSettings {
+                client_auth: ClientAuth::None,
+                ..config.client_tls.tls_settings()
+            };
+            let tls = self.server_tls(PREFIX, settings);
+            config.pki.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);
+        }
         Ok(())
     }
 

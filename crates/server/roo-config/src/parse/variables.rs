@@ -10,7 +10,9 @@ use crate::keys::{self, PREFIXES, is_unknown_protection};
 use crate::table::Status;
 
 /// Variables of the `roo` command, which may also be set in a server's environment.
-const CLIENTS_VARIABLES: [&str; 14] = [
+const CLIENTS_VARIABLES: [&str; 16] = [
+    "ROO_DIR",
+    "ROO_JOIN_TOKEN",
     "ROO_SERVERS",
     "ROO_NAME_SERVER",
     "ROO_DEFAULT_COMMAND",

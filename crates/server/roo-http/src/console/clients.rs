@@ -270,7 +270,8 @@ impl Console {
 
 /// The client's identities without its address, as in `roo client list`.
 pub(crate) fn user(ids: &[Id]) -> Option<String> {
-    let users = connections::users(ids);
+    let mut users = connections::users(ids);
+    users.retain(|it| it != "super:");
     (!users.is_empty()).then(|| users.join(", "))
 }
 

@@ -2,7 +2,9 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::sync::Arc;
 
+use roo_config::ServerConfig;
 use roo_config::admin::AdminConfig;
 use roo_config::metrics::{MetricsProvider, MetricsSettings};
 use thiserror::Error;
@@ -29,6 +31,9 @@ pub enum PortError {
         key: &'static str,
         source: io::Error,
     },
+    /// The port for `roo join` can't be used.
+    #[error("cannot listen on {0} for `roo join`: {1}; choose another pki.joinPort")]
+    Join(SocketAddr, io::Error),
     /// Any other OS error, such as a failure to start a thread.
     #[error("cannot start the admin server: {0}")]
     System(#[from] io::Error),
@@ -76,6 +81,26 @@ pub(super) fn open_metrics(
         opened.push((open("metricsProvider.httpsPort", port)?, config));
     }
     Ok(opened)
+}
+
+/// Binds the port for `roo join`, and returns it with its HTTP and TLS settings.
+pub(super) fn open_join(
+    config: &ServerConfig,
+) -> Result<Option<(TcpListener, AdminConfig)>, PortError> {
+    let (Some(secure), Some(tls)) = (config.client_tls.secure_address, &config.pki.certificates)
+    else {
+        return Ok(None);
+    };
+    let address = SocketAddr::new(secure.ip(), config.pki.join_port);
+    let listener = listen(address).map_err(|error| PortError::Join(address, error))?;
+    Ok(Some((
+        listener,
+        AdminConfig {
+            certificates: Some(Arc::clone(tls)),
+            port_unification: true,
+            ..AdminConfig::default()
+        },
+    )))
 }
 
 /// Binds the admin port; `None` if the admin server is off.

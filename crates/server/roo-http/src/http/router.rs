@@ -27,6 +27,9 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
             .route_layer(guard(Exemption::AnyOrigin))
             .merge(console::api(state).route_layer(guard(Exemption::None)))
     };
+    if state.pages == RouteSet::Join {
+        return super::join::router(state);
+    }
     if state.pages == RouteSet::Console {
         return console();
     }
@@ -71,6 +74,16 @@ pub(super) async fn serve(router: Router, caller: Arc<Caller>, mut request: Requ
         && let Ok(host) = HeaderValue::from_str(host.as_str())
     {
         request.headers_mut().entry(HOST).or_insert(host);
+    }
+    // `roo console` puts its key into the path, and has checked it.
+    if caller.principal.is_some()
+        && let Some(target) = request.uri().path_and_query()
+        && let Some((_, rest)) = target
+            .as_str()
+            .strip_prefix("/console/~")
+            .and_then(|it| it.split_once('/'))
+    {
+        *request.uri_mut() = format!("/console/{rest}").parse().unwrap_or_default();
     }
     let hsts = [(
         STRICT_TRANSPORT_SECURITY,

@@ -30,6 +30,8 @@ pub(super) enum RouteSet {
     Metrics,
     /// Only the console, for the tunnels of `roo console`.
     Console,
+    /// Only what `roo join` needs.
+    Join,
 }
 
 /// The state that all request handlers of one port share.

@@ -8,12 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_config::peer_certificates::PeerCertificates;
+use roo_credentials::host_dir::HostDir;
 use roo_proto::ids::{Time, WallTime};
 use roo_telemetry::counters::Counters;
 use roo_tls::{Expiry, ServerTls, TlsError};
@@ -90,14 +91,20 @@ pub fn start(
     let metrics = config.metrics.certificates.clone();
     let metrics =
         metrics.map(|it| WatchedCertificates::new(it, "Prometheus", "metricsProvider.ssl."));
+    let joins = config
+        .pki
+        .certificates
+        .clone()
+        .map(|it| WatchedCertificates::new(it, "joining hosts", "ssl."));
     // The peers' certificate comes first, because only it is compared with this server's name.
-    let watched: Vec<_> = [peers, clients, admin, metrics]
+    let mut watched: Vec<_> = [peers, clients, admin, metrics, joins]
         .into_iter()
         .flatten()
         .collect();
     if watched.is_empty() {
         return Ok(None);
     }
+    renew(shared, &mut watched, &LogLimiter::default());
     let (wake, woken) = mpsc::channel();
     let shared = Arc::clone(shared);
     threads.push(spawn("certificates", move || {
@@ -107,7 +114,9 @@ pub fn start(
 }
 
 fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<()>) {
+    let renewal_errors = LogLimiter::default();
     loop {
+        renew(shared, &mut watched, &renewal_errors);
         for entry in &mut watched {
             entry.check_expiry(shared.clock.now(), shared.clock.wall());
         }
@@ -126,6 +135,23 @@ fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<(
             }
             rejected = rejected.or(entry.certificates.rejected_key_store());
         }
+    }
+}
+
+/// Renews and reloads the certificates in `pki.dir`, if that is due.
+fn renew(shared: &Shared, watched: &mut [WatchedCertificates], errors: &LogLimiter) {
+    let pki = shared.config.lock().pki.clone();
+    let now = UNIX_EPOCH + Duration::from_millis(shared.clock.wall().0.try_into().unwrap_or(0));
+    match pki.dir.map(|dir| HostDir(dir).renew(now, pki.lifetime)) {
+        Some(Ok(true)) => {
+            for entry in watched {
+                entry.reload(shared, None);
+            }
+        }
+        Some(Err(error)) if errors.is_due(shared.clock.now()) => tracing::error!(
+            "cannot renew the certificates: {error}; every member has a copy of the CA's files"
+        ),
+        _ => {}
     }
 }
 

@@ -81,6 +81,11 @@ impl PeerTable {
         });
     }
 
+    /// Forgets all refusals after a change of the members. Those that still apply are repeated.
+    pub fn forget_refusals(&mut self) {
+        self.peers.values_mut().for_each(|it| it.refusal = None);
+    }
+
     /// Whether a peer refuses this server because its id belongs to another process.
     pub fn is_own_id_in_use(&mut self, now: Time) -> bool {
         self.expire_refusals(now);

@@ -15,10 +15,11 @@ use crate::status::{Role, ServerStatus};
 const CLOCK_SKEW_MS: u64 = 1_000;
 
 /// The lower-case suffixes of configuration keys that may differ between servers.
-const LOCAL_SETTINGS: [&str; 13] = [
+const LOCAL_SETTINGS: [&str; 14] = [
     "address",
     "datadir",
     "datalogdir",
+    "pki.dir",
     "file",
     "format",
     "host",

@@ -1,0 +1,127 @@
+//! `roo init` and `roo join`: runs the server that [`roo_ops::setup`] has prepared, in the foreground
+//! or with systemd.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result, ensure};
+use roo_credentials::host_dir::{CONFIG, HostDir};
+use roo_ops::setup::{self, HostArguments, InitArguments, JoinArguments};
+use roo_os::process::own_program;
+use roo_shell::terminal;
+use roo_store::disk::OsDisk;
+use roo_store::file_name::list_logs;
+use rustix::process::geteuid;
+
+use crate::recover::become_server_user;
+use crate::server::{self, ServerArguments};
+
+/// The name of the systemd unit, and of its user.
+const SERVICE: &str = "rookeeper";
+const DROP_IN: &str = "/etc/systemd/system/rookeeper.service.d/ensemble.conf";
+
+pub(crate) fn init(arguments: InitArguments, json: bool) -> Result<()> {
+    prepare_process(&arguments.host)?;
+    setup::init(&arguments.host)?;
+    start(&arguments.host, arguments.token_file, json)
+}
+
+pub(crate) fn join(arguments: &JoinArguments, json: bool) -> Result<()> {
+    prepare_process(&arguments.host)?;
+    setup::join(arguments)?;
+    if arguments.token.is_some() && !arguments.host.service {
+        // Every user of this machine can read the arguments of a running server.
+        let mut again = Command::new(own_program()?);
+        again
+            .arg0("roo")
+            .args(["join", "--dir"])
+            .arg(arguments.host.dir().0)
+            .args(json.then_some("--json"));
+        return Err(again.exec()).context("cannot start the server");
+    }
+    start(&arguments.host, None, json)
+}
+
+fn prepare_process(host: &HostArguments) -> Result<()> {
+    if !host.service {
+        become_server_user(&host.dir().0)?;
+        // This may start the process again, so it must precede everything else. The server reports a failure.
+        server::configure_allocator();
+        return Ok(());
+    }
+    ensure!(geteuid().is_root(), "--service needs root: use sudo");
+    run("systemctl", &["cat", SERVICE])
+        .context("--service needs the unit from RooKeeper's package")?;
+    let is_running =
+        !Path::new(DROP_IN).exists() && run("systemctl", &["is-active", SERVICE]).is_ok();
+    ensure!(
+        !is_running || is_packaged_server_unused(),
+        "the service runs a server with other data; to replace it, first run `systemctl stop {SERVICE}`"
+    );
+    Ok(())
+}
+
+/// Whether the server that the package has started is standalone, and has never had a client.
+fn is_packaged_server_unused() -> bool {
+    let mut settings = roo_config::parse::Settings::default();
+    let config = settings
+        .read_file(Path::new("/etc/rookeeper/zoo.cfg"))
+        .and_then(|()| settings.config());
+    config.is_ok_and(|it| {
+        it.ensemble.is_none()
+            && list_logs(
+                &OsDisk,
+                &it.data_log_dir.join(roo_store::data_dir::VERSION_DIR),
+            )
+            .is_ok_and(|logs| logs.is_empty())
+    })
+}
+
+fn start(host: &HostArguments, token_file: Option<PathBuf>, json: bool) -> Result<()> {
+    let dir = host.dir();
+    if host.service {
+        start_service(&dir)?;
+        return Ok(setup::finish(&dir, token_file.as_deref(), json)?);
+    }
+    let arguments = ServerArguments::for_file(&dir.path(CONFIG), Vec::new(), json);
+    thread::Builder::new()
+        .name("roo-setup".into())
+        .spawn(move || {
+            if let Err(failure) = setup::finish(&dir, token_file.as_deref(), json) {
+                terminal::print_stderr(format_args!("roo: {failure}"));
+            }
+        })?;
+    Ok(server::run(&arguments)?)
+}
+
+fn start_service(dir: &HostDir) -> Result<()> {
+    let (program, dir) = (std::env::current_exe()?, dir.0.display().to_string());
+    run("chown", &["-R", &format!("{SERVICE}:"), &dir])?;
+    let text = format!("[Service]\nExecStart=\nExecStart=\"{}\" server \"{dir}/{CONFIG}\"\nReadWritePaths=\"{dir}\"\n", program.display()).replace('%', "%%");
+    if !fs::read_to_string(DROP_IN).is_ok_and(|old| old == text) {
+        run("systemctl", &["stop", SERVICE])?;
+        let written = Path::new(DROP_IN)
+            .parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .and_then(|()| fs::write(DROP_IN, text));
+        written.with_context(|| format!("cannot write {DROP_IN}"))?;
+    }
+    run("systemctl", &["daemon-reload"])?;
+    run("systemctl", &["enable", "--now", SERVICE])
+}
+
+fn run(program: &str, arguments: &[&str]) -> Result<()> {
+    let output = Command::new(program)
+        .args(arguments)
+        .output()
+        .with_context(|| format!("cannot run {program}"))?;
+    ensure!(
+        output.status.success(),
+        "{program} {} has failed: {}",
+        arguments.join(" "),
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(())
+}

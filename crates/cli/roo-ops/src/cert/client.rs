@@ -1,0 +1,153 @@
+//! `roo cert client`: an application's credentials in PEM and PKCS12, with the settings that use them.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use roo_config::parse::Settings;
+use roo_credentials::host_dir::{CA, CONFIG, HostDir, OPERATOR_SUBJECT};
+use roo_credentials::random_text;
+use roo_shell::output::Output;
+use roo_status::probe::client_addresses;
+use roo_tls::describe;
+use roo_tls::pki::{Authority, IssuedCertificate, Validity};
+use serde_json::json;
+
+use super::{
+    PRIVATE_MODE, PUBLIC_MODE, absolute, create_dir, create_file, date, issuance_error,
+    load_authority, new_certificate_path, read, rfc3339, uses_ensemble_ca,
+};
+
+const NETTY: &str = "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty";
+
+pub(super) fn issue(dir: &Path, name: &str, validity: Validity, out: &mut Output) -> Result<()> {
+    let mut parts = name.split(',');
+    let common_name = parts.find_map(|part| part.trim().strip_prefix("CN="));
+    let file = new_certificate_path(dir, "client", common_name.unwrap_or(name))?;
+    let authority = load_authority(dir)?;
+    let issued = authority.client(name, validity).map_err(issuance_error)?;
+    create_dir(dir)?;
+    if !dir.join(CA).exists() {
+        create_file(&dir.join(CA), authority.certificate(), PUBLIC_MODE)?;
+    }
+    let [pem, p12, cfg, properties] =
+        ["pem", "p12", "cfg", "properties"].map(|it| absolute(&file.with_extension(it)));
+    let (ca, password, servers) = (
+        absolute(&dir.join(CA)),
+        random_text()?,
+        ensemble_addresses(dir),
+    );
+    let stores = |names| store_settings(names, &p12, &password);
+    let java = format!(
+        "zookeeper.client.secure=true\n{NETTY}\n{}",
+        stores(["keyStore", "trustStore"])
+    );
+    let server_line = servers
+        .as_ref()
+        .map(|it| format!("server={it}\n"))
+        .unwrap_or_default();
+    let roo = format!(
+        "{server_line}ca={CA}\ncert={}\n",
+        file.file_name().unwrap_or_default().display()
+    );
+    replace(
+        p12.as_ref(),
+        &issued.pkcs12(authority.certificate(), &password)?,
+    )?;
+    replace(properties.as_ref(), java.as_bytes())?;
+    replace(cfg.as_ref(), roo.as_bytes())?;
+    create_file(&file, issued.key_store(), PRIVATE_MODE)?;
+
+    let id = describe(&issued.certificates)?.subject;
+    let note = if servers.is_some() && id == OPERATOR_SUBJECT {
+        ", the superuser"
+    } else {
+        ""
+    };
+    let (hosts, kafka) = (
+        servers.as_deref().unwrap_or("HOST:2281"),
+        stores(["keystore", "truststore"]),
+    );
+    let text = format!(
+        "{}: valid until {}; copy it, the files with the same name and {CA} to the client
+
+For roo:
+export ROO_CLIENT_CONFIGURATION={cfg}
+
+For Java, as in {properties}:
+{java}
+For kazoo:
+KazooClient(hosts={hosts:?}, use_ssl=True, ca={ca:?}, certfile={pem:?}, keyfile={pem:?})
+
+For Kafka's server.properties:
+zookeeper.connect={hosts}
+zookeeper.ssl.client.enable=true
+{NETTY}
+{kafka}
+In ACLs, the client is x509:{id}{note}",
+        file.display(),
+        date(validity.to)
+    );
+    let object = json!({
+        "file": pem, "ca": ca, "pkcs12": p12, "password": password, "servers": servers,
+        "subject": id, "valid_to": rfc3339(validity.to),
+    });
+    Ok(out.result(text, &object)?)
+}
+
+/// The properties for a key store and a trust store, whose `names` Kafka spells differently.
+fn store_settings(names: [&str; 2], file: &str, password: &str) -> String {
+    let lines = |name| {
+        format!("zookeeper.ssl.{name}.location={file}\nzookeeper.ssl.{name}.password={password}\n")
+    };
+    names.map(lines).concat()
+}
+
+/// The connect string of the ensemble whose CA signs, if its members use the same port.
+fn ensemble_addresses(dir: &Path) -> Option<String> {
+    let host = Some(HostDir::from_environment()).filter(|host| uses_ensemble_ca(dir, host))?;
+    let mut settings = Settings::default();
+    settings.read_file(&host.path(CONFIG)).ok()?;
+    let config = settings.config().ok()?;
+    let addresses = client_addresses(
+        &config.ensemble?.ensemble,
+        config.client_tls.secure_address?.port(),
+        true,
+    );
+    Some(Vec::from_iter(addresses.into_iter().filter_map(|(_, it)| it)).join(","))
+        .filter(|it| !it.is_empty())
+}
+
+/// Puts a renewed certificate into the PKCS12 file beside `pem`, and keeps its password.
+pub(super) fn renew_pkcs12(
+    pem: &Path,
+    issued: &IssuedCertificate,
+    authority: &Authority,
+) -> Result<()> {
+    let properties = read(&pem.with_extension("properties")).unwrap_or_default();
+    let password = properties
+        .lines()
+        .find_map(|it| it.strip_prefix("zookeeper.ssl.keyStore.password="));
+    password.map_or(Ok(()), |password| {
+        replace(
+            &pem.with_extension("p12"),
+            &issued.pkcs12(authority.certificate(), password)?,
+        )
+    })
+}
+
+/// Replaces a private file atomically.
+pub(super) fn replace(file: &Path, content: &[u8]) -> Result<()> {
+    let new = file.with_added_extension("new");
+    // An interrupted command may have left this file behind.
+    let _ = fs::remove_file(&new);
+    create_file(&new, content, PRIVATE_MODE)?;
+    // If root renews a server's file, the server must still be able to read it.
+    if let Ok(old) = fs::metadata(file)
+        && rustix::process::geteuid().is_root()
+    {
+        lchown(&new, Some(old.uid()), Some(old.gid()))?;
+    }
+    fs::rename(&new, file).with_context(|| format!("cannot replace {}", file.display()))
+}

@@ -1,0 +1,138 @@
+//! The joining host's side of [`roo_credentials::join`].
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use roo_credentials::host_dir::HostDir;
+use roo_credentials::join::{Grant, JoinRequest, Token, hash};
+use roo_shell::failure::{Exit, Failure, Result};
+use roo_shell::terminal;
+use roo_status::probe::ProbeErrorKind;
+use roo_tls::{ClientTls, StoreSettings, TlsSettings};
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+use super::POLL_INTERVAL;
+use crate::servers::FourLetterClient;
+
+/// How long to try while no member can decide, and how long one request may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Asks the token's servers in turn. Sets `may_be_counted` if a request's outcome is unknown.
+pub(super) async fn send(
+    token: &Token,
+    request: &JoinRequest,
+    dir: &HostDir,
+    may_be_counted: &mut bool,
+) -> Result<Grant> {
+    let (began, mut reported) = (Instant::now(), Vec::new());
+    loop {
+        let mut failures = Vec::new();
+        for server in &token.servers {
+            let client = match pinned_client(server, token, dir).await {
+                Ok(client) => client,
+                Err(failure) => {
+                    failures.push(failure);
+                    continue;
+                }
+            };
+            match http(
+                &client.with_timeout(REQUEST_TIMEOUT),
+                server,
+                "POST /join",
+                &json!(request).to_string(),
+            )
+            .await
+            {
+                Ok((200, body)) => {
+                    *may_be_counted = true;
+                    return Ok(serde_json::from_str(&body)
+                        .with_context(|| format!("cannot parse the response of {server}"))?);
+                }
+                Ok((403, why)) => return Err(Failure::failed(format!("{server} refuses: {why}"))),
+                Ok((_, why)) => failures.push(unavailable(server, &why)),
+                Err(failure) => failures.push(failure),
+            }
+            *may_be_counted |= failures
+                .last()
+                .is_some_and(|it| it.exit == Exit::NoConnection);
+        }
+        let text = Vec::from_iter(failures.iter().map(ToString::to_string)).join("; ");
+        if failures.iter().all(|it| it.exit != Exit::NoConnection) {
+            return Err(Failure::failed(text));
+        }
+        if began.elapsed() > TIMEOUT {
+            return Err(Failure::new(Exit::NoConnection, text));
+        }
+        if began.elapsed() > 5 * POLL_INTERVAL && !reported.contains(&text) {
+            terminal::print_stderr(format_args!("roo: still trying: {text}"));
+            reported.push(text);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn unavailable(server: &str, why: &str) -> Failure {
+    Failure::new(Exit::NoConnection, format!("{server}: {why}"))
+}
+
+/// Fetches the CA's certificate, and returns a client that trusts only this CA.
+async fn pinned_client(server: &str, token: &Token, dir: &HostDir) -> Result<FourLetterClient> {
+    let (status, ca) = http(&FourLetterClient::plain(), server, "GET /ca", "").await?;
+    if matches!(status, 0 | 503) {
+        return Err(unavailable(
+            server,
+            "it has no leader, or isn't a join port",
+        ));
+    }
+    if hash(&ca) != token.ca_hash {
+        return Err(Failure::failed(format!(
+            "{server} doesn't belong to the ensemble that has issued the token"
+        )));
+    }
+    let load = || {
+        let mut file = NamedTempFile::new_in(&dir.0)?;
+        file.write_all(ca.as_bytes())?;
+        anyhow::Ok(
+            ClientTls::load(TlsSettings {
+                trust_store: Some(StoreSettings::at(file.path())),
+                ..TlsSettings::default()
+            })?
+            .0,
+        )
+    };
+    Ok(FourLetterClient::encrypted(
+        load().context("cannot use the CA's certificate")?,
+    ))
+}
+
+/// Returns the status, or 0, and the body. A response of HTTP/1.0 ends with its connection, like that
+/// of a four-letter word.
+async fn http(
+    client: &FourLetterClient,
+    server: &str,
+    line: &str,
+    body: &str,
+) -> Result<(u16, String)> {
+    let request = format!(
+        "{line} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let response = client
+        .ask(server, &request)
+        .await
+        .map_err(|error| match error.kind {
+            ProbeErrorKind::Unreachable => unavailable(server, &error.message),
+            _ => Failure::failed(format!("{server} isn't trusted: {error}")),
+        })?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    Ok((
+        head.split(' ')
+            .nth(1)
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(0),
+        body.to_owned(),
+    ))
+}
