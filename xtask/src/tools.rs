@@ -87,6 +87,11 @@ pub(crate) static CURL: Tool = Tool {
     check: &["curl", "--version"],
     source: Source::Debian("curl"),
 };
+pub(crate) static IPROUTE: Tool = Tool {
+    name: "iproute2",
+    check: &["tc", "-V"],
+    source: Source::Debian("iproute2"),
+};
 pub(crate) static PROMETHEUS: Tool = Tool {
     name: "Prometheus",
     check: &["promtool", "--version"],
@@ -200,6 +205,7 @@ pub(crate) static TOOLS: &[&Tool] = &[
     &C_CLIENT,
     &OPENSSL,
     &CURL,
+    &IPROUTE,
     &KERBEROS,
     &PACKAGING,
     &PROMETHEUS,

@@ -25,7 +25,6 @@
 
 mod fixture;
 mod page;
-mod pattern;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,6 +33,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
+use crate::pattern;
 use fixture::Fixture;
 use page::{Block, Page, Part};
 use roo_testkit::servers::root;

@@ -19,6 +19,7 @@ mod digests;
 mod disk_faults;
 mod ensemble_errors;
 mod exchange;
+mod hosts;
 mod kafka;
 mod kerberos;
 mod kubernetes;
@@ -28,8 +29,10 @@ mod logins;
 mod minio;
 mod mixed;
 mod monitoring;
+mod network;
 mod ops;
 mod outages;
+mod pattern;
 mod peer_tls;
 mod quorums;
 mod reads;
@@ -79,6 +82,8 @@ enum Command {
     EnsembleErrors(ensemble_errors::ErrorsArgs),
     /// Open the same data directory with RooKeeper and Apache ZooKeeper in turn.
     Exchange(exchange::ExchangeArgs),
+    /// Follow the book's page on `roo init` on hosts in network namespaces, under load.
+    Hosts,
     /// Run Kafka brokers with a password or a certificate, and check who owns their nodes.
     Kafka,
     /// Transfer and kill the leader while the clients of other languages write.
@@ -139,6 +144,7 @@ fn run() -> Result<()> {
         Command::DiskFaults(arguments) => disk_faults::run(&arguments),
         Command::EnsembleErrors(arguments) => ensemble_errors::run(&arguments),
         Command::Exchange(arguments) => exchange::run(&arguments),
+        Command::Hosts => hosts::run(),
         Command::Kafka => kafka::run(),
         Command::LeaderChanges(arguments) => leader_changes::run(&arguments),
         Command::Libraries => libraries::run(),

@@ -9,7 +9,6 @@
 mod cluster;
 mod delay;
 mod load;
-mod network;
 mod scenarios;
 mod slowdown;
 mod steady;
@@ -94,7 +93,7 @@ pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
         // Nothing can be downloaded in the namespace.
         apache::class_path_of(apache::NEWEST)?;
     }
-    network::isolate_process()?;
+    crate::network::isolate_process()?;
     in_work_dir_or_keep("outages", args.keep, |dir| match args.steady {
         Some(seconds) => steady::run(dir, Duration::from_secs(seconds), args.delay_ms),
         None => run_scenarios(args, dir),

@@ -4,8 +4,9 @@ use anyhow::Result;
 
 use crate::build::{self, Features};
 use crate::tools::{
-    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLIPPY, CROSS_LIBRARIES, CURL, GO, HELM, JAVA,
-    KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
+    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLIPPY, CROSS_LIBRARIES, CURL, GO, HELM, IPROUTE,
+    JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT,
+    Tool,
 };
 use crate::{book, cross, release, tidy};
 
@@ -186,6 +187,11 @@ pub(super) static STEPS: &[Step] = &[
     }),
     step("versions", APACHE, |_| interop("versions", &[])),
     step("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
+    // It needs user namespaces, which some systems forbid.
+    step("hosts", &[&JAVA, &MAVEN, &PYTHON, &IPROUTE], |_| {
+        interop("hosts", &[])
+    })
+    .only_full(),
     step("kafka", APACHE, |_| interop("kafka", &[])),
     step("recipes", APACHE_AND_PYTHON, |_| interop("recipes", &[])),
     step("directories", APACHE, |_| interop("exchange", &[])),

@@ -16,8 +16,8 @@ use roo_testkit::servers::{empty_dir, free_ports_in, roo_binary, root};
 use roo_testkit::wait::{WAIT_TIMEOUT, Wait};
 
 use super::page::Exchange;
-use super::pattern;
 use crate::clients::programs;
+use crate::pattern;
 
 /// Timeout for a command. It's long, because the first use of a client's package downloads it.
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);

@@ -12,7 +12,7 @@ use roo_testkit::cluster::{Cluster, Member, Profile};
 use roo_testkit::servers::{Kind, Server, empty_dir, four_letter_word_within};
 use roo_testkit::wait::Wait;
 
-use super::network::Network;
+use crate::network::Network;
 
 /// Timeout for asking a server that may be frozen or cut off.
 const WORD_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use roo_testkit::servers::pause;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::network::{CLIENTS, Network};
+use crate::network::{CLIENTS, Network};
 
 /// `socket2` names it only on Linux, but this program also compiles on macOS.
 const AF_PACKET: i32 = 17;

@@ -23,6 +23,7 @@ mod restored_readers;
 mod security;
 mod server;
 mod session_keys;
+mod setup;
 mod shell;
 mod status;
 mod subtrees;

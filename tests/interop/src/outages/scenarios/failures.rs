@@ -14,8 +14,8 @@ use super::Scenario;
 use super::clients::write_megabytes;
 use super::operator::{ALL, wipe_all};
 use crate::leader_changes::transfer_command;
+use crate::network::CLIENTS;
 use crate::outages::load::SHORTEST_TIMEOUT_MS;
-use crate::outages::network::CLIENTS;
 use crate::outages::trial::{MAX_PAUSE, Trial};
 use crate::outages::verdict::Impact;
 

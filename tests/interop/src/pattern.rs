@@ -4,7 +4,7 @@
 const ANYTHING: &str = "...";
 
 /// Whether the lines match the pattern.
-pub(super) fn fits(pattern: &[String], lines: &[&str]) -> bool {
+pub(crate) fn fits(pattern: &[String], lines: &[&str]) -> bool {
     match pattern.split_first() {
         None => lines.is_empty(),
         Some((first, rest)) if first.trim() == ANYTHING => {
@@ -17,7 +17,7 @@ pub(super) fn fits(pattern: &[String], lines: &[&str]) -> bool {
 }
 
 /// Whether the first lines match the pattern.
-pub(super) fn begins(pattern: &[String], lines: &[&str]) -> bool {
+pub(crate) fn begins(pattern: &[String], lines: &[&str]) -> bool {
     (0..=lines.len()).any(|end| fits(pattern, lines.get(..end).unwrap_or_default()))
 }
 
@@ -41,7 +41,7 @@ fn line_fits(pattern: &str, line: &str) -> bool {
 }
 
 /// Whether the source contains the block, ignoring the block's indentation there.
-pub(super) fn is_quoted(block: &str, source: &str) -> bool {
+pub(crate) fn is_quoted(block: &str, source: &str) -> bool {
     let wanted: Vec<&str> = block.trim_end().lines().collect();
     let lines: Vec<&str> = source.lines().collect();
     lines.windows(wanted.len().max(1)).any(|window| {

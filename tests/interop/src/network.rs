@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use roo_testkit::servers::output_of;
 
 /// The host of this process. The other hosts have the ids of their servers.
-pub(super) const CLIENTS: u8 = 0;
+pub(crate) const CLIENTS: u8 = 0;
 
 /// The environment variable that marks a process in namespaces of its own.
 const ISOLATED: &str = "INTEROP_IS_ISOLATED";
@@ -25,7 +25,7 @@ const THROTTLED: &str = "1:2";
 
 /// Restarts this program in namespaces of its own, unless it already has them. The machine's network
 /// isn't touched, and the kernel removes everything when the last process ends.
-pub(super) fn isolate_process() -> Result<()> {
+pub(crate) fn isolate_process() -> Result<()> {
     if std::env::var_os(ISOLATED).is_some() {
         return Ok(());
     }
@@ -39,7 +39,7 @@ pub(super) fn isolate_process() -> Result<()> {
 }
 
 /// The hosts of one ensemble and their router.
-pub(super) struct Network {
+pub(crate) struct Network {
     /// The second byte of all addresses.
     number: u8,
     servers: u8,
@@ -49,7 +49,7 @@ pub(super) struct Network {
 
 impl Network {
     /// Creates hosts for this many servers.
-    pub(super) fn create(servers: u8, dir: &Path) -> Result<Self> {
+    pub(crate) fn create(servers: u8, dir: &Path) -> Result<Self> {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let network = Self {
             number: NEXT.fetch_add(1, Ordering::Relaxed),
@@ -95,7 +95,7 @@ impl Network {
     }
 
     /// The address of a host.
-    pub(super) const fn address(&self, host: u8) -> Ipv4Addr {
+    pub(crate) const fn address(&self, host: u8) -> Ipv4Addr {
         Ipv4Addr::new(10, self.number, host, 2)
     }
 
@@ -104,36 +104,36 @@ impl Network {
     }
 
     /// A command that runs a program on a server's host.
-    pub(super) fn command_on(&self, server: u8, program: &Command) -> Command {
+    pub(crate) fn command_on(&self, server: u8, program: &Command) -> Command {
         let mut command = enter(&self.namespace(server));
         command.arg(program.get_program()).args(program.get_args());
         command
     }
 
     /// Drops the packets from some hosts to others.
-    pub(super) fn drop_packets(&self, from: &[u8], to: &[u8]) -> Result<()> {
+    pub(crate) fn drop_packets(&self, from: &[u8], to: &[u8]) -> Result<()> {
         self.apply(&self.filters(from, to, "", DROPPED))
     }
 
     /// Drops the packets between two groups of hosts, in both directions.
-    pub(super) fn drop_between(&self, one: &[u8], other: &[u8]) -> Result<()> {
+    pub(crate) fn drop_between(&self, one: &[u8], other: &[u8]) -> Result<()> {
         let there = self.filters(one, other, "", DROPPED);
         self.apply(&(there + &self.filters(other, one, "", DROPPED)))
     }
 
     /// Drops only the packets that open a connection, as a firewall does.
-    pub(super) fn drop_new_connections(&self, from: &[u8], to: u8) -> Result<()> {
+    pub(crate) fn drop_new_connections(&self, from: &[u8], to: u8) -> Result<()> {
         // TCP's flags have SYN, but not ACK.
         self.apply(&self.filters(from, &[to], "match u8 0x02 0x12 at 33", DROPPED))
     }
 
     /// Limits the packets from some hosts to 1 MB/s for each receiver.
-    pub(super) fn throttle(&self, from: &[u8], to: &[u8]) -> Result<()> {
+    pub(crate) fn throttle(&self, from: &[u8], to: &[u8]) -> Result<()> {
         self.apply(&self.filters(from, to, "", THROTTLED))
     }
 
     /// The number of throttled packets that a host has received.
-    pub(super) fn throttled_packets(&self, host: u8) -> Result<u64> {
+    pub(crate) fn throttled_packets(&self, host: u8) -> Result<u64> {
         let script = format!("tc -s class show dev to{host} classid {THROTTLED}");
         let text = output_of(enter(&self.router()).args(["sh", "-ec", &script]))?;
         // "Sent 0 bytes 0 pkt"
@@ -164,13 +164,13 @@ impl Network {
     }
 
     /// Stops dropping and throttling packets.
-    pub(super) fn heal(&self) -> Result<()> {
+    pub(crate) fn heal(&self) -> Result<()> {
         (CLIENTS..=self.servers)
             .try_for_each(|host| self.on_router(&format!("tc filter del dev to{host} parent 1:")))
     }
 
     /// Routes the packets between servers to the host of this process, which must pass them on.
-    pub(super) fn divert(&self) -> Result<()> {
+    pub(crate) fn divert(&self) -> Result<()> {
         let (number, clients) = (self.number, self.address(CLIENTS));
         // The packets arrive from a direction that doesn't fit their source.
         self.on_router(&format!(

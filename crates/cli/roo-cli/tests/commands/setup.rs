@@ -1,0 +1,267 @@
+//! `roo init`, `roo join`, `roo token` and `roo console`, with attacks on the join.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+
+use roo_testkit::http::exchange;
+use roo_testkit::servers::free_ports;
+use roo_testkit::wait::{Wait, await_true};
+use tempfile::TempDir;
+
+use crate::support::process::roo;
+use crate::support::{Background, Output, args};
+
+/// A directory and three ports: for clients, servers and joins.
+struct Host {
+    home: TempDir,
+    ports: Vec<u16>,
+}
+
+impl Host {
+    fn new() -> Self {
+        Self {
+            home: tempfile::tempdir().unwrap(),
+            ports: free_ports(3).unwrap(),
+        }
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.home.path().join("ensemble")
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = roo();
+        command
+            .env("ROO_DIR", self.dir())
+            .current_dir(&self.home)
+            .args(args(line));
+        if line.starts_with("init") || line.starts_with("join") {
+            command.args([
+                "--host=127.0.0.1",
+                "-DforceSync=no",
+                "-Dpeer.heartbeatTimeoutMs=5000",
+            ]);
+            let ports = ["client", "peer", "join"].iter().zip(&self.ports);
+            command.args(ports.map(|(name, port)| format!("--{name}-port={port}")));
+        }
+        command
+    }
+
+    fn run(&self, line: &str) -> Output {
+        Output::of(&mut self.command(line))
+    }
+
+    fn start(&self, line: &str) -> Background {
+        Background::start(self.command(line))
+    }
+
+    /// Returns the server, and the command for the other hosts.
+    fn init(&self) -> (Background, String) {
+        let server = self.start("init");
+        let join = server.await_out("  roo join").replace("  roo ", "");
+        (server, join)
+    }
+
+    fn token(&self, options: &str) -> String {
+        let output = self.run(&format!("token create {options}"));
+        output
+            .assert_code(0)
+            .out
+            .split_once("  roo ")
+            .unwrap()
+            .1
+            .trim()
+            .to_owned()
+    }
+
+    fn await_voters(&self, expected: &[u8]) {
+        await_true("the members are as expected", || {
+            let config = self.run("config").out;
+            let ids = config.lines().filter_map(|it| {
+                it.strip_prefix("server.")?
+                    .split('=')
+                    .next()?
+                    .parse::<u8>()
+                    .ok()
+            });
+            Vec::from_iter(ids) == expected && !config.contains("observer")
+        });
+    }
+
+    #[track_caller]
+    fn is_refused(&self, join: &str, why: &str) {
+        self.run(join).refused(1, why);
+        assert!(!self.dir().exists());
+    }
+}
+
+#[test]
+fn two_hosts_join_at_once_and_the_first_is_replaced_at_its_own_address() {
+    let [a, b, c, d] = [(); 4].map(|()| Host::new());
+    let (first, join) = a.init();
+    a.run("create /kept x").assert_code(0);
+    let others = [&b, &c].map(|host| host.start(&join));
+    for server in &others {
+        server.await_out("Joined as server");
+    }
+    d.is_refused(&join, "the token is used up");
+    let token = b.token("--uses 1");
+    d.start(&format!("{token} --replace 1"))
+        .await_log("server 1 is still running");
+
+    drop(first);
+    fs::remove_dir_all(a.dir()).unwrap();
+    a.run(&token).assert_err("add --replace 1");
+    let successor = a.start(&format!("{token} --replace 1"));
+    successor.await_out("Joined as server 4");
+    c.await_voters(&[2, 3, 4]);
+    drop((others, successor));
+    let _restarted = [a.start("join"), b.start(&join)];
+    await_true("the data is there", || a.run("get /kept").out == "x\n");
+}
+
+#[test]
+fn a_removed_host_says_that_it_has_no_vote() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (_server, join) = a.init();
+    let joined = b.start(&join);
+    await_true("the join is complete", || {
+        b.dir().join("zoo.cfg").exists() && !b.dir().join("pending.json").exists()
+    });
+    a.run("member remove 2").assert_code(0);
+    drop(joined);
+    b.start(&join).await_log("this server has no vote");
+}
+
+#[test]
+fn bad_tokens_and_false_servers_leave_nothing_behind() {
+    let [a, b, other] = [(); 3].map(|()| Host::new());
+    let ((_server, join), _other) = (a.init(), other.init());
+    b.is_refused(&join.replace("roo.1.", "roo.1.x"), "wrong");
+    b.is_refused(&format!("{join} --replace 7"), "there is no server 7");
+    b.is_refused(&a.token("--ttl 1ms"), "expired");
+    let at = |port: u16| format!("{}:{port}", join.rsplit_once(':').unwrap().0);
+    b.is_refused(&at(other.ports[2]), "doesn't belong to the ensemble");
+    other.run(&join).refused(2, "belongs to another ensemble");
+
+    // This one has the right CA's certificate, but another CA has signed its own.
+    let impostor = TcpListener::bind("127.0.0.1:0").unwrap();
+    let victim = b.start(&at(impostor.local_addr().unwrap().port()));
+    let _relays = [a.ports[2], other.ports[2]].map(|port| {
+        let (near, far) = (
+            impostor.accept().unwrap().0,
+            TcpStream::connect(("127.0.0.1", port)).unwrap(),
+        );
+        [
+            (near.try_clone().unwrap(), far.try_clone().unwrap()),
+            (far, near),
+        ]
+        .map(|(mut from, mut to)| {
+            std::thread::spawn(move || {
+                std::io::copy(&mut from, &mut to)
+                    .and_then(|_| to.shutdown(std::net::Shutdown::Write))
+            })
+        })
+    });
+    victim.ended().assert_code(1).assert_err("isn't trusted");
+
+    a.run("token revoke 1").assert_code(0);
+    b.is_refused(&join, "revoked");
+    a.run("cert client app").assert_code(0);
+    for line in [
+        "token create",
+        "delete /zookeeper/config/join",
+        "member remove 1",
+        "session list",
+    ] {
+        a.run(&format!("--client-configuration client-app.cfg {line}"))
+            .assert_code(1);
+        // Otherwise, the commands for the server would use it.
+        let _ = fs::remove_file(a.dir().join("data/roo.token"));
+    }
+}
+
+#[test]
+fn a_join_continues_after_a_kill_at_each_step() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (_server, _) = a.init();
+    let join = a.token("--uses 1");
+    for file in [
+        "pending.json",
+        "ca.pem",
+        "server.pem",
+        "zoo.cfg",
+        "data/roo.token",
+        "data/version-2/currentEpoch",
+    ] {
+        let _killed = b.start(&join);
+        Wait::DEFAULT
+            .every_ms(1)
+            .until(file, || {
+                Ok(b.dir().join(file).exists() || b.dir().join("zoo.cfg.bak").exists())
+            })
+            .unwrap();
+    }
+    let _joined = b.start(&join);
+    b.await_voters(&[1, 2]);
+    await_true("the join is complete", || {
+        !b.dir().join("pending.json").exists()
+    });
+}
+
+#[test]
+fn the_console_has_the_credentials_of_the_command_line_and_needs_its_key() {
+    let a = Host::new();
+    let _server = a.init();
+    a.run("cert client app").assert_code(0);
+    a.run("create /secret x x509:CN=other:r").assert_code(0);
+    for (line, status) in [
+        ("console", 200),
+        ("console --client-configuration client-app.cfg", 403),
+    ] {
+        let console = a.start(line);
+        let url = console.await_out("Open ").replace("Open http://", "");
+        let (address, prefix) = url.split_once('/').unwrap();
+        let get = |path| {
+            exchange(
+                TcpStream::connect(address).unwrap(),
+                "GET",
+                &format!("/{prefix}{path}"),
+                "",
+                b"",
+            )
+            .status
+        };
+        assert_eq!(
+            ["", "api/tree?path=/", "api/tree?path=/secret"].map(get),
+            [200, 200, status]
+        );
+        let (mut stranger, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+        stranger
+            .write_all(b"GET /console/ HTTP/1.1\r\n\r\n")
+            .unwrap();
+        stranger.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.0 403"), "{response}");
+    }
+}
+
+#[test]
+fn a_certificate_for_another_host_stays_out_of_use_on_the_client_port() {
+    let a = Host::new();
+    let (server, _) = a.init();
+    a.run("cert server elsewhere").assert_code(0);
+    fs::rename(
+        a.home.path().join("server-elsewhere.pem"),
+        a.dir().join("server.pem"),
+    )
+    .unwrap();
+
+    server.await_log("cannot use the new certificates");
+    // The second error shows that the round with the first one is over.
+    fs::remove_file(a.dir().join("server.pem")).unwrap();
+    server.await_log("ssl.keyStore.location: cannot read");
+    a.run("ls /").assert_code(0);
+}
