@@ -1,10 +1,17 @@
 //! Java's client and kazoo log in to an ensemble with SASL, and read each other's nodes.
+//! Before a required login, each packet must get the same reply as from Apache ZooKeeper.
 
 use std::fs;
+use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use roo_proto::op_code;
+use roo_testkit::cluster::Cluster;
+use roo_testkit::servers::Kind;
+use roo_testkit::wire::{self, Client};
 
 use crate::clients::{Fixture, Setting, programs};
+use crate::scenario::in_work_dir;
 use roo_testkit::servers::root;
 
 const JAAS: &str = "Server {
@@ -53,5 +60,44 @@ pub(crate) fn run() -> Result<()> {
         programs::expect(program.arg(fixture.all()).args(arguments), expected)?;
         println!("{client}: {} visits as expected", attempts.len());
     }
-    Ok(())
+    in_work_dir("before-login", |dir| {
+        let [apache, ours] = [Kind::Apache, Kind::Roo]
+            .map(|kind| replies_before_login(&dir.join(format!("{kind:?}")), kind));
+        for (apache, ours) in apache?.iter().zip(&ours?) {
+            ensure!(
+                apache == ours,
+                "before a login, Apache: {apache:?}, RooKeeper: {ours:?}"
+            );
+        }
+        Ok(())
+    })
+}
+
+/// For each type of packet that precedes a required login: the error code, and that of a read after it.
+/// `None` stands for a closed connection.
+fn replies_before_login(dir: &Path, kind: Kind) -> Result<Vec<(i32, [Option<i32>; 2])>> {
+    let lines = ["enforce.auth.enabled=true", "enforce.auth.schemes=digest"];
+    let cluster = Cluster::builder(dir)
+        .servers(kind, 1)
+        .settings(&lines)
+        .start()?;
+    let try_op = |op| {
+        let mut client = Client::open(cluster[0].address())?;
+        let body = if op == op_code::AUTH {
+            wire::auth("ip", "")
+        } else {
+            wire::read("/")
+        };
+        let calls = [(op, body), (op_code::EXISTS, wire::read("/"))];
+        Ok((
+            op,
+            calls.map(|(op, body)| client.call(1, op, &body).ok().map(|it| it.error)),
+        ))
+    };
+    (-11..=30)
+        .chain(100..=110)
+        .chain(500..=510)
+        .chain([op_code::ADMIN])
+        .map(try_op)
+        .collect()
 }
