@@ -61,8 +61,9 @@ resources:
 # Servers accept only servers that know their shared secret. To use your own, name a secret whose
 # key `secret` contains the output of `roo ensemble secret`.
 peerSecret: ""
-# Whether to generate one otherwise. Servers that have had a secret don't start without it.
-generatePeerSecret: true
+# Whether to generate one otherwise: true, false, or auto, which leaves it out of a new ensemble with
+# mutual TLS. Servers that have had a secret don't start without it.
+generatePeerSecret: auto
 
 superuser:
   # A secret whose key `digest` contains super:HASH. The hash is the output of

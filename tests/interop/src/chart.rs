@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use roo_testkit::cluster::{Cluster, Member};
-use roo_testkit::servers::{free_ports, root};
+use roo_testkit::servers::{free_ports, output_of, roo_binary, root};
 use roo_testkit::session::Session;
 
 use crate::certificates::{always, authority};
@@ -33,7 +33,7 @@ const STEPS: &[&str] = &[
     "tls.secret=x,tls.betweenServers=accept",
     "tls.secret=",
 ];
-const REQUIRED: &str = "tls.secret=x,tls.betweenServers=require";
+const REQUIRED: &str = "tls.secret=x,tls.betweenServers=require,generatePeerSecret=true";
 
 /// Runs the test.
 pub(crate) fn run() -> Result<()> {
@@ -69,6 +69,26 @@ fn roll_out(cluster: &mut Cluster, pods: &Pods, values: &str) -> Result<()> {
     }
     if values == REQUIRED {
         refuse_plaintext(cluster)?;
+        let objects = template("tls.secret=x")?;
+        let configuration_of_pods = self::configuration(&objects)?;
+        ensure!(
+            !configuration_of_pods.contains("2181") && !objects.contains("kind: Secret"),
+            "{objects}"
+        );
+        let (_, client) = objects
+            .split_once("client.cfg: |")
+            .context("no client.cfg")?;
+        let client = pods.with_own_files(client.split("---").next().unwrap_or_default());
+        let file = pods.secrets.join("client.cfg");
+        fs::write(
+            &file,
+            client.replace("localhost:2281", &pods.tls_address(0)),
+        )?;
+        output_of(
+            Command::new(roo_binary())
+                .args(["ping", "--timeout=60s"])
+                .env("ROO_CLIENT_CONFIGURATION", file),
+        )?;
     }
     Ok(())
 }
@@ -160,6 +180,10 @@ impl Pods {
         let own = usize::from(member.id - 1);
         let [tls, prometheus] = [self.ports[2 * own], self.ports[2 * own + 1]];
         let mut text = String::from("admin.enableServer=false\n");
+        if !configuration.contains(";2181") {
+            // For this test's own clients.
+            text.push_str(&format!("clientPort={}\n", member.address().port()));
+        }
         let mut list = self.list.iter();
         for line in configuration.lines() {
             let (key, value) = line.split_once('=').unwrap_or((line, ""));
@@ -170,7 +194,7 @@ impl Pods {
                     (if has_port { with } else { without }).clone()
                 }
                 ("dataDir", _) => format!("dataDir={}", member.data_dir().display()),
-                ("clientPort", _) => format!("clientPort={}", member.address().port()),
+
                 ("secureClientPort", _) => format!("secureClientPort={tls}"),
                 ("metricsProvider.httpPort", _) => format!("{key}={prometheus}"),
                 _ => self.with_own_files(line),

@@ -7,7 +7,7 @@ use clap::Args;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure};
 use roo_shell::output::Output;
-use roo_status::probe::parse_srvr;
+use roo_status::probe::{ProbeError, ProbeErrorKind, parse_srvr};
 use roo_status::status::Role;
 use roo_units::parse_duration;
 use serde_json::json;
@@ -30,6 +30,9 @@ pub struct PingArguments {
     /// Also require that the server serves all requests
     #[arg(long)]
     ready: bool,
+    /// Count a failed TLS handshake as a sign of life: a restart doesn't renew a certificate
+    #[arg(long, hide = true, conflicts_with = "ready")]
+    accept_refusal: bool,
     /// How long to wait for the answer
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration)]
     timeout: Duration,
@@ -48,20 +51,23 @@ pub fn run(
     connect::block_on(async move {
         let four_letter = FourLetterClient::new(&connect)?.with_timeout(timeout);
         for address in connect.addresses()? {
-            ping(&address, &four_letter, requires_ready, json).await?;
+            // Use the four-letter word `srvr` rather than `ruok`, because only `srvr` is always allowed.
+            match four_letter.ask(&address, "srvr").await {
+                Err(error)
+                    if arguments.accept_refusal && error.kind == ProbeErrorKind::Rejected => {}
+                answer => report(&address, answer, requires_ready, json)?,
+            }
         }
         Ok(())
     })
 }
 
-async fn ping(
+fn report(
     address: &str,
-    four_letter: &FourLetterClient,
+    answer: Result<String, ProbeError>,
     requires_ready: bool,
     json: bool,
 ) -> Result<(), Failure> {
-    // Use the four-letter word `srvr` rather than `ruok`, because only `srvr` is always allowed.
-    let answer = four_letter.ask(address, "srvr").await;
     let status = answer.and_then(|answer| parse_srvr(&answer));
     let status =
         status.map_err(|why| Failure::new(Exit::NoConnection, format!("{address}: {why}")))?;

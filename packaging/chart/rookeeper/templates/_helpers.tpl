@@ -18,7 +18,11 @@ after a release may be missing: write (.Values.a).b, and repeat its default.
 
 {{- /* Whether the chart creates the secret between servers. */}}
 {{- define "rookeeper.generatesPeerSecret" -}}
-{{- if and (not .Values.peerSecret) (ne (toString .Values.generatePeerSecret) "false") }}yes{{ end }}
+{{- $wanted := toString .Values.generatePeerSecret }}
+{{- if or .Values.peerSecret (eq $wanted "false") }}
+{{- else if or (eq $wanted "true") (ne (include "rookeeper.peerTls" .) "require") }}yes
+{{- else if lookup "v1" "Secret" .Release.Namespace (print (include "rookeeper.name" .) "-peers") }}yes
+{{- end }}
 {{- end }}
 
 {{- define "rookeeper.serviceAccount" -}}
@@ -153,11 +157,6 @@ sslQuorum=true
 {{- if ne $peerTls "require" }}
 portUnification=true
 {{- end }}
-{{- end }}
-{{- if not (include "rookeeper.plaintext" .) }}
-# For probes.
-clientPort=2181
-clientPortAddress=127.0.0.1
 {{- end }}
 {{- $name := include "rookeeper.name" . }}
 {{- $domain := printf "%s-headless.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain }}

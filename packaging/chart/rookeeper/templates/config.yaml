@@ -14,3 +14,11 @@ metadata:
 data:
   zoo.cfg: |
     {{- include "rookeeper.config" . | nindent 4 }}
+  {{- if .Values.tls.secret }}
+  # For probes and other commands in a pod. The certificate doesn't name localhost.
+  client.cfg: |
+    server=localhost:2281
+    ca={{ include "rookeeper.ca" . }}
+    cert=/etc/roo/tls/tls.crt
+    zookeeper.ssl.hostnameVerification=false
+  {{- end }}

@@ -101,6 +101,10 @@ spec:
           env:
             - name: ROO_LOG_FORMAT
               value: json
+            {{- if not (include "rookeeper.plaintext" .) }}
+            - name: ROO_CLIENT_CONFIGURATION
+              value: /conf/client.cfg
+            {{- end }}
             {{- with (.Values.superuser).secret }}
             - name: ROO_DIGEST_AUTHENTICATION_PROVIDER_SUPER_DIGEST
               valueFrom:
@@ -144,7 +148,7 @@ spec:
           # A server that reads gigabytes of data isn't stuck.
           startupProbe:
             exec:
-              command: [roo, ping]
+              command: [roo, ping{{ if not (include "rookeeper.plaintext" .) }}, --accept-refusal{{ end }}]
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 720
@@ -152,7 +156,7 @@ spec:
           # Restarting a server that has no leader wouldn't help: this only checks that it answers.
           livenessProbe:
             exec:
-              command: [roo, ping]
+              command: [roo, ping{{ if not (include "rookeeper.plaintext" .) }}, --accept-refusal{{ end }}]
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
