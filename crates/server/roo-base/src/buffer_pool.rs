@@ -10,6 +10,9 @@ const MAX_POOLED_BUFFERS: usize = 128;
 /// Buffers with a larger capacity are freed instead of pooled.
 const MAX_POOLED_CAPACITY: usize = 256 * 1024;
 
+/// Maximum total capacity of a pool, which no budget counts.
+const MAX_POOL_BYTES: usize = 2 * 1024 * 1024;
+
 /// Tells a thread when to free the unused capacity of the buffers that it reuses.
 ///
 /// Otherwise each buffer would keep the size of its largest batch, and rare events, such as a
@@ -35,6 +38,8 @@ impl ShrinkTimer {
 #[derive(Debug, Default)]
 pub struct BufferPool {
     buffers: Vec<Vec<u8>>,
+    /// The total capacity of `buffers`.
+    bytes: usize,
     timer: ShrinkTimer,
 }
 
@@ -42,7 +47,9 @@ impl BufferPool {
     /// Returns an empty buffer, which has no capacity if the pool is empty.
     #[inline]
     pub fn take(&mut self) -> Vec<u8> {
-        self.buffers.pop().unwrap_or_default()
+        let buffer = self.buffers.pop().unwrap_or_default();
+        self.bytes -= buffer.capacity();
+        buffer
     }
 
     /// Clears a buffer and returns it to the pool, unless it's too large or the pool is full.
@@ -50,7 +57,9 @@ impl BufferPool {
     pub fn put(&mut self, mut buffer: Vec<u8>) {
         if (1..=MAX_POOLED_CAPACITY).contains(&buffer.capacity())
             && self.buffers.len() < MAX_POOLED_BUFFERS
+            && self.bytes < MAX_POOL_BYTES
         {
+            self.bytes += buffer.capacity();
             buffer.clear();
             self.buffers.push(buffer);
         }
@@ -60,6 +69,7 @@ impl BufferPool {
     #[inline]
     pub fn expire(&mut self, now: Time) {
         if self.timer.is_due(now) {
+            self.bytes = 0;
             self.buffers.clear();
         }
     }

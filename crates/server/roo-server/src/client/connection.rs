@@ -230,6 +230,7 @@ impl Connection {
             + stream_and_dialect
             + self.budget.bytes_in_flight
             + listing_bytes
+            + self.shared_output.memory()
             + set_watches_bytes
             + self.ids.len() * ID_BYTES
     }
@@ -413,6 +414,12 @@ impl Connection {
         self.output(spare).extend_from_slice(bytes);
         self.budget.accounted_bytes += bytes.len();
         bytes.len()
+    }
+
+    /// Closes the connection, and drops its output at once.
+    pub(crate) fn abort(&mut self) {
+        self.phase = Phase::Dead;
+        (self.output, self.sent, self.shared_output) = Default::default();
     }
 
     /// The client, as the audit log names it.

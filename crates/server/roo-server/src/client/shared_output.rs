@@ -51,6 +51,11 @@ impl SharedOutput {
         self.bodies.push_back((at, body));
     }
 
+    /// The memory of the list, without the bodies.
+    pub(crate) fn memory(&self) -> usize {
+        self.bodies.capacity() * size_of::<(usize, Arc<SharedBody>)>()
+    }
+
     /// The bytes of the bodies that wait to be sent.
     #[must_use]
     pub(crate) const fn unsent(&self) -> usize {
@@ -90,6 +95,9 @@ impl SharedOutput {
             if self.sent == body.bytes.len() {
                 self.sent = 0;
                 self.bodies.pop_front();
+                if self.bodies.is_empty() {
+                    self.bodies.shrink_to(4);
+                }
             }
         }
         *from += count;

@@ -52,6 +52,9 @@ const OUTPUT_BYTES_PER_UNIT: usize = 8;
 /// After this many bytes of watch events, a transaction's further events go through an [`EventBatch`].
 const MAX_UNSHARED_BYTES: usize = 4096;
 
+/// An event of this size is shared even if it comes first, provided that it has many watchers.
+const MIN_SHARED_EVENT_BYTES: usize = 256;
+
 /// Holds the locks of all I/O threads' shared data while a batch is applied.
 pub(crate) struct Dispatcher<'a> {
     shared: &'a Shared,
@@ -181,6 +184,9 @@ impl<'a> Dispatcher<'a> {
             reply::watch_event(&mut self.frame, zxid, event, path);
             let (len, acl) = (self.frame.len(), state.acl_for_reading(acl));
             self.event_bytes += len;
+            if len >= MIN_SHARED_EVENT_BYTES {
+                self.event_bytes += watchers.len() * len / OUTPUT_BYTES_PER_UNIT;
+            }
             self.work += work_budget::work_of(0, len, 0) + watchers.len() / 2;
             *has_output = true;
             let may_read = |watcher: &WatcherId| {

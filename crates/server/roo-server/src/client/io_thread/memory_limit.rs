@@ -15,7 +15,7 @@ use crate::client::connection::Phase;
 const MEMORY_STEP_BYTES: usize = 64 * 1024;
 
 /// How many connections a thread closes in one round.
-const MAX_CLOSED: usize = 32;
+const MAX_CLOSED: usize = 256;
 
 /// What one connection uses.
 #[derive(Clone, Copy, Debug)]
@@ -106,9 +106,14 @@ impl Sockets {
                 return;
             };
             let Usage { slot, bytes, .. } = usages.swap_remove(index);
-            excess = excess.saturating_sub(bytes);
             if let Some(conn) = self.connections.get_mut(slot) {
-                conn.phase = Phase::Dead;
+                // Shared output is only freed with the last connection that waits for it.
+                let (own, before) = (
+                    bytes - conn.shared_output.unsent(),
+                    self.cache.excess_bytes(),
+                );
+                conn.abort();
+                excess = excess.saturating_sub(own + before - self.cache.excess_bytes());
                 Counters::inc(&shared.stats.counters.memory_connections_closed);
                 if shared.memory.close_warning.is_due(shared.clock.now()) {
                     tracing::warn!(
