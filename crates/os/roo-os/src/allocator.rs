@@ -13,6 +13,11 @@ const TUNABLES: &str = "GLIBC_TUNABLES";
 /// 1,032 bytes, these caches keep growing for hours.
 const MAX_CACHED_BYTES: usize = 128;
 
+/// Larger blocks get pages of their own, and an arena keeps at most `TRIM_BYTES` free at its end. By
+/// default, one long reply raises these limits to as much as 32 and 64 MiB for good.
+const MMAP_BYTES: usize = 4 << 20;
+const TRIM_BYTES: usize = 8 << 20;
+
 /// The environment variable with which a server should restart. `None` if it has already done so,
 /// if the operator has configured the allocator, without glibc, or if a restart might not work.
 #[must_use]
@@ -27,8 +32,10 @@ pub fn tunables_variable() -> Option<(&'static str, String)> {
     }
     // Each arena keeps its own free memory. The default is eight per core, whatever the CPU quota.
     let arenas = thread::available_parallelism().map_or(1, NonZero::get);
-    let tunables =
-        format!("glibc.malloc.arena_max={arenas}:glibc.malloc.tcache_max={MAX_CACHED_BYTES}");
+    let tunables = format!(
+        "glibc.malloc.arena_max={arenas}:glibc.malloc.tcache_max={MAX_CACHED_BYTES}:\
+         glibc.malloc.mmap_threshold={MMAP_BYTES}:glibc.malloc.trim_threshold={TRIM_BYTES}"
+    );
     Some((TUNABLES, tunables))
 }
 

@@ -230,6 +230,11 @@ impl Connection {
             + stream_and_dialect
             + self.budget.bytes_in_flight
             + listing_bytes
+            + self
+                .budget
+                .search
+                .as_ref()
+                .map_or(0, |it| it.paths().map_or(0, <[u8]>::len))
             + self.shared_output.memory()
             + set_watches_bytes
             + self.ids.len() * ID_BYTES
@@ -385,6 +390,7 @@ impl Connection {
                 break;
             }
             if !takes_more || left == 0 {
+                self.drop_sent_output();
                 return takes_more;
             }
         }
@@ -397,6 +403,16 @@ impl Connection {
             self.phase = Phase::Dead;
         }
         false
+    }
+
+    /// Frees the sent part of the output once it's large. A client that always has a reply outstanding never
+    /// empties its buffer.
+    fn drop_sent_output(&mut self) {
+        if self.sent > limits::WRITE_STEP_BYTES.max(self.output.len() / 2) && self.dialect.is_none()
+        {
+            self.output = self.output.split_off(self.sent);
+            self.shared_output.shift(std::mem::take(&mut self.sent));
+        }
     }
 
     /// The output buffer. If it has no memory, takes a buffer from `spare`.

@@ -51,6 +51,11 @@ impl SharedOutput {
         self.bodies.push_back((at, body));
     }
 
+    /// Adjusts the offsets after `count` sent bytes have been removed from the output buffer.
+    pub(crate) fn shift(&mut self, count: usize) {
+        self.bodies.iter_mut().for_each(|(at, _)| *at -= count);
+    }
+
     /// The memory of the list, without the bodies.
     pub(crate) fn memory(&self) -> usize {
         self.bodies.capacity() * size_of::<(usize, Arc<SharedBody>)>()
