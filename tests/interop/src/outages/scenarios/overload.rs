@@ -77,6 +77,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..SMALL
     },
     Scenario {
+        name: "long-events",
+        description: "a node with a name of 125 KB is written 4,000 times, and 300 clients watch it",
+        script: long_events,
+        is_in_apache: false,
+        ..SMALL
+    },
+    Scenario {
         name: "long-reads",
         description: "48 connections send multiReads that list 10,000 children 1,000 times",
         script: long_reads,
@@ -278,6 +285,24 @@ fn set_concurrently(
             .all(|it| matches!(it.join(), Ok(Ok(codes)) if codes == vec![0; sets.len()]))
     });
     trial.require(all_succeed, "large writes fail");
+    check_memory(trial)
+}
+
+fn long_events(trial: &mut Trial) -> Result<()> {
+    let path = format!("/{}", "e".repeat(125_000));
+    let (mut session, address) = (begin(trial, &path)?, trial.address(3));
+    send_until_refused(
+        &mut session,
+        op::CREATE,
+        std::iter::repeat_n(wire::create("/f", &vec![0; 1_000_000], 2), 70),
+    );
+    let _watchers = Vec::from_iter((0..300).flat_map(|_| Pipe::watcher(address, "/")));
+    let sets = vec![wire::set(&path, b""); 100];
+    thread::scope(|scope| {
+        for _ in 0..40 {
+            scope.spawn(|| pipeline(&mut Session::open(address)?, op::SET_DATA, &sets));
+        }
+    });
     check_memory(trial)
 }
 
