@@ -373,7 +373,10 @@ pub fn has_served(disk: &dyn Disk, data_dir: &Path) -> bool {
     let is_own = disk
         .file_id(&files)
         .is_ok_and(|file_id| file_id == meta.file_id);
-    meta.cluster.id.is_settled && is_own && !is_only_restored
+    // The id is only settled some time after the first election. But a directory that began empty
+    // can only have its epoch from there.
+    let began_empty = meta.cluster.id.is_original && meta.newest_inherited_file.is_none();
+    (meta.cluster.id.is_settled || began_empty) && is_own && !is_only_restored
 }
 
 /// Gives a restored `dataDir` a new cluster id, so that servers with the old id reject it instead

@@ -530,6 +530,9 @@ fn only_a_members_own_directory_has_served() {
     let restored: fn(&mut Meta) = |it| it.newest_inherited_file = Some(Zxid::new(5, 0));
     assert!(served("5", |_| {}));
     assert!(served("6", restored));
+    let new: fn(&mut Meta) =
+        |it| (it.cluster.id.is_settled, it.cluster.id.is_original) = (false, true);
+    assert!(served("1", new) && !served("0", new));
     assert!(!served("5", restored));
     assert!(!served("0", |_| {}), "standalone");
     assert!(!served("x", |_| {}), "damaged");
