@@ -67,6 +67,7 @@ pub(crate) fn start(
         me,
         is_shared: !saved.is_empty(),
         saved,
+        save_failed: false,
     };
     // Limit: nothing is ever sent.
     let (handle, stop) = mpsc::channel();
@@ -82,6 +83,8 @@ struct Exchange {
     me: ServerId,
     /// The keys in the file.
     saved: Vec<String>,
+    /// Whether the last attempt to save failed, so that repeated failures are logged once.
+    save_failed: bool,
     /// Whether the first key would survive the loss of this server.
     is_shared: bool,
 }
@@ -121,9 +124,14 @@ impl Exchange {
             match small_file::replace(shared.disk.as_ref(), &config.data_dir.join(FILE), &text) {
                 Ok(()) => {
                     self.saved = keys;
+                    self.save_failed = false;
                     return Duration::ZERO;
                 }
-                Err(error) => tracing::debug!(%error, "cannot save the session keys"),
+                Err(_) if self.save_failed => {}
+                Err(error) => {
+                    self.save_failed = true;
+                    tracing::warn!(%error, "cannot save {FILE}, so new sessions may get predictable passwords; check the free space and permissions of dataDir");
+                }
             }
         }
         let pause_ms = if role == Role::Looking { 0 } else { age_ms / 2 };
