@@ -41,7 +41,7 @@ pub struct ConsoleArguments {
 
 /// The response to `console_exchange`.
 #[derive(Deserialize)]
-struct Exchanged {
+struct ExchangeResponse {
     written: usize,
     closed: bool,
 }
@@ -151,7 +151,7 @@ impl Proxy {
                 .client
                 .admin("console_exchange", &[("id", id), ("send", &send)])
                 .await?;
-            let Exchanged { written, closed } = self.link.parse_answer(&answer.json)?;
+            let ExchangeResponse { written, closed } = self.link.parse_answer(&answer.json)?;
             browser.write_all(&answer.data).await?;
             if closed {
                 return Ok(());

@@ -114,7 +114,7 @@ impl Replica {
         self.server.snapshotting.set_replayed(records, bytes, logs);
     }
 
-    /// Sets what is told that long work goes on, while a member sends no heartbeats. Call it before
+    /// Sets the progress callback for long work, during which no heartbeats are sent. Call it before
     /// [`Self::start`].
     pub fn set_progress(&mut self, progress: Progress) {
         self.server.progress = progress;

@@ -1,6 +1,6 @@
 //! The credentials of servers and operators, in the formats that the server and the commands share.
 //!
-//! - [`admin_token`][]: gives the commands for a server to whoever can read its data directory
+//! - [`admin_token`][]: lets users who can read a server's data directory run its admin commands
 //! - [`host_dir`][]: the files that `roo init` and `roo join` create, and the renewal of certificates
 //! - [`join`][]: tokens and messages with which a host joins
 

@@ -269,7 +269,7 @@ pub fn check_command(
     right: Right,
 ) -> Result<(), Refusal> {
     if principal.has_token {
-        // Whoever can read the token can read the data files, too.
+        // A user who can read the token can read the data files, too.
         return Ok(());
     }
     if right == Right::Superuser && !principal.has_scheme(SUPER) {

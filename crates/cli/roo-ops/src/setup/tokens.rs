@@ -32,7 +32,7 @@ pub struct TokenArguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a token. Whoever uses it gets full control of the ensemble.
+    /// Create a token. It gives full control of the ensemble.
     Create {
         #[command(flatten)]
         options: CreateOptions,

@@ -421,7 +421,7 @@ fn past_changes_need_permission_then_and_now_on_all_ancestors() {
                 sees,
                 "{steps}"
             );
-            // Whoever knows the path of a living node can read it.
+            // Anyone who knows the path of an existing node can read it.
             assert_eq!(
                 feed("/a/p/hidden").contains("value"),
                 sees || !steps.contains("delete"),
