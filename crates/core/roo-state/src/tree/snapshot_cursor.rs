@@ -18,6 +18,9 @@ const LONG_PATH_BYTES: usize = 512;
 /// Records that are written early are kept in pieces of this size, so that none is ever copied twice.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// The length of a record's data, the key of its ACL, and its stat.
+const FIXED_CONTENT_BYTES: usize = 4 + 8 + 60;
+
 /// The progress of a running snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotCursor {
@@ -32,7 +35,7 @@ pub(crate) struct SnapshotCursor {
     pub(crate) out: Vec<u8>,
     /// Earlier contents of `out`, oldest first.
     pieces: VecDeque<Vec<u8>>,
-    /// The size of `pieces` and `deferred`.
+    /// The size of `pieces`, `deferred` and `names`.
     backlog_bytes: usize,
     /// Nodes with long paths, and the rest of their records. Ancestors still come first, because
     /// everything below a long path has a long path, too.
@@ -84,8 +87,10 @@ impl SnapshotCursor {
         }
         if !self.deferred.is_empty() {
             let node = tree.at(id);
-            let name = || (NodeId(node.parent), tree.name_of(node).into());
-            self.names.entry(id).or_insert_with(name);
+            self.names.entry(id).or_insert_with(|| {
+                self.backlog_bytes += node.name_len();
+                (NodeId(node.parent), tree.name_of(node).into())
+            });
         }
     }
 
@@ -109,11 +114,13 @@ impl SnapshotCursor {
     /// Writes a deferred record, or else visits the next slot.
     pub(crate) fn advance(&mut self, tree: &Tree) {
         if let Some((id, content)) = self.deferred.pop_front() {
-            self.backlog_bytes -= content.len();
+            self.backlog_bytes -= content.capacity();
             self.put_former_path(tree, id);
             self.out.extend_from_slice(&content);
             if self.deferred.is_empty() {
-                self.names.clear();
+                for (_, name) in core::mem::take(&mut self.names).into_values() {
+                    self.backlog_bytes -= name.len();
+                }
             }
         } else {
             if tree.is_live(self.next) {
@@ -157,7 +164,7 @@ impl SnapshotCursor {
             if tree.path_len(node) > LONG_PATH_BYTES {
                 let mut content = Vec::new();
                 put_content(tree, node, &mut content);
-                self.backlog_bytes += content.len();
+                self.backlog_bytes += content.capacity();
                 self.deferred.push_back((node, content));
             } else {
                 put_node(tree, node, &mut self.out);
@@ -177,7 +184,11 @@ fn put_node(tree: &Tree, id: NodeId, out: &mut Vec<u8>) {
 }
 
 fn put_content(tree: &Tree, id: NodeId, out: &mut Vec<u8>) {
-    jute::put_buffer(out, tree.data(id));
+    let data = tree.data(id);
+    // Otherwise the fields after a large value would double the buffer, which then couldn't reuse the
+    // memory of a deleted node.
+    out.reserve(data.map_or(0, <[u8]>::len) + FIXED_CONTENT_BYTES);
+    jute::put_buffer(out, data);
     jute::put_i64(out, tree.acls.key(tree.acl_id(id)));
     tree.persisted(id).encode(out);
 }

@@ -89,3 +89,21 @@ fn a_multi_of_as_many_checks_as_fit_into_a_request_succeeds() {
         ErrorCode::OK
     );
 }
+
+#[test]
+fn a_snapshot_keeps_the_name_and_data_of_a_deleted_node_once() {
+    let (mut fixture, path) = (small_server(), format!("/{}", "n".repeat(10_000)));
+    fixture.ask(&create(&path, 0));
+    fixture.ask(&Request::SetData {
+        path: Some(path.as_str().into()),
+        data: Some(&alloc::vec![0; 30_000]),
+        version: -1,
+    });
+    fixture.settle();
+    fixture.state.begin_snapshot(&mut Vec::new());
+    fixture.ask(&delete(&path, -1));
+    fixture.settle();
+    assert_eq!(fixture.state.tree.snapshot_backlog() / 1000, 40);
+    fixture.state.snapshot_slice(1, 1, &mut Vec::new());
+    assert_eq!(fixture.state.tree.snapshot_backlog(), 0);
+}
