@@ -32,3 +32,9 @@ pub(crate) fn of_acl(list: &[Acl]) -> u64 {
     let entry = |acl: &Acl| ACL_ENTRY_BYTES + 2 * (acl.id.scheme.len() + acl.id.id.len());
     ACL_BYTES + list.iter().map(entry).sum::<usize>() as u64
 }
+
+/// How much memory of deleted and overwritten nodes doesn't count towards the tree's `limit`. It must fit
+/// beside the program into what `memoryLimitBytes` leaves of a container.
+pub(crate) const fn spare_allowance(limit: u64) -> u64 {
+    limit / 8
+}

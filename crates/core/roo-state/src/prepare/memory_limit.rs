@@ -62,7 +62,8 @@ impl Preparer<'_> {
     /// What replacing a node's data adds. A snapshot that has fallen far behind keeps the old data.
     pub(super) fn data_growth(&self, old_bytes: usize, new_bytes: usize) -> u64 {
         let is_kept = new_bytes > SMALL_DATA_BYTES
-            && self.state.tree.snapshot_backlog() > self.rules.max_tree_bytes / 4;
+            && self.state.tree.snapshot_backlog()
+                > cost::spare_allowance(self.rules.max_tree_bytes);
         new_bytes.saturating_sub(if is_kept { 0 } else { old_bytes }) as u64
     }
 }

@@ -22,11 +22,14 @@ impl Tree {
         slots + self.snapshot_backlog()
     }
 
-    /// The bytes that count towards `limit`. Spare memory counts beyond a quarter of it, so that deleting
+    /// The bytes that count towards `limit`. Spare memory counts beyond an allowance, so that deleting
     /// nodes makes room even if it frees nothing.
     #[must_use]
     pub fn used_memory(&self, limit: u64) -> u64 {
-        self.memory() + self.spare_memory().saturating_sub(limit / 4)
+        self.memory()
+            + self
+                .spare_memory()
+                .saturating_sub(cost::spare_allowance(limit))
     }
 
     /// The bytes of old records that wait for a running snapshot.
