@@ -11,6 +11,7 @@ use roo_proto::frame;
 use roo_proto::jute;
 use roo_proto::reply;
 use roo_proto::request::{Request, RequestHeader, SetWatches};
+use roo_proto::stat::Stat;
 use roo_state::listing::{EphemeralSearch, Listing};
 use roo_state::read::{self, Children, ListRequest, PendingWatches, Reader, Registration};
 use roo_state::tree::NodeId;
@@ -309,6 +310,8 @@ impl Round<'_> {
         let out = conn.output(self.buffer_pool);
         let mark = reply::begin(out, header.xid);
         if shared.is_none() {
+            // Otherwise the stat would double the buffer of a large value, and with it what the client is charged.
+            out.reserve(frame::LENGTH_SIZE + data.map_or(0, <[u8]>::len) + size_of::<Stat>());
             jute::put_buffer(out, data);
         }
         state.tree.stat(node).encode(out);
