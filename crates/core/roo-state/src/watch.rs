@@ -177,6 +177,16 @@ struct WatchedPath {
     watchers: Watchers,
 }
 
+/// Returns a function that hashes the path in a slot.
+fn slot_hasher(slots: &[Option<WatchedPath>], hasher: &DefaultHashBuilder) -> impl Fn(&u32) -> u64 {
+    |slot| {
+        slots
+            .get(*slot as usize)
+            .and_then(Option::as_ref)
+            .map_or(0, |watched| hasher.hash_one(&*watched.path))
+    }
+}
+
 /// Receives an event with all its watchers. The last argument is the ACL that a client needs read
 /// permission for.
 pub type EventSink<'d> = dyn FnMut(&[WatcherId], EventType, &str, AclId) + 'd;
@@ -346,13 +356,8 @@ impl WatchTable {
                     });
                 }
                 let hash = self.hash(path);
-                let (slots, hasher) = (&self.slots, &self.hasher);
-                self.index.insert_unique(hash, slot, |slot| {
-                    slots
-                        .get(*slot as usize)
-                        .and_then(Option::as_ref)
-                        .map_or(0, |watched| hasher.hash_one(&*watched.path))
-                });
+                self.index
+                    .insert_unique(hash, slot, slot_hasher(&self.slots, &self.hasher));
                 slot
             }
         };
@@ -403,8 +408,11 @@ impl WatchTable {
             if let Entry::Occupied(mut watches) = self.by_watcher.entry(watcher) {
                 watches.get_mut().paths.remove(&slot);
                 watches.get_mut().bytes -= bytes;
-                if watches.get().paths.is_empty() {
+                let paths = &mut watches.get_mut().paths;
+                if paths.is_empty() {
                     watches.remove();
+                } else if paths.len() < paths.capacity() / 8 {
+                    paths.shrink_to_fit();
                 }
             }
         }
@@ -423,6 +431,42 @@ impl WatchTable {
         }
         self.bytes -= PATH_BYTES + watched.path.len();
         self.free.push(slot);
+    }
+
+    /// Frees the table's memory if nearly all of its watches are gone.
+    #[inline]
+    pub fn shrink(&mut self) {
+        const MIN_FREE_SLOTS: usize = 4096;
+        /// With so many free slots for each watch, removing the others has taken longer than this does.
+        const FREE_SLOTS_PER_WATCH: usize = 8;
+        if self.free.len() > MIN_FREE_SLOTS
+            && self.free.len() / FREE_SLOTS_PER_WATCH > self.node_watches + self.child_watches
+        {
+            self.compact();
+        }
+    }
+
+    /// Removes the free slots, which renumbers the others.
+    fn compact(&mut self) {
+        self.slots.retain(Option::is_some);
+        self.slots.shrink_to_fit();
+        self.free = Vec::new();
+        self.ancestors = AncestorWatchers::default();
+        self.index = HashTable::with_capacity(self.slots.len());
+        self.by_watcher
+            .values_mut()
+            .for_each(|it| it.paths = HashSet::new());
+        let hash_of = slot_hasher(&self.slots, &self.hasher);
+        for (slot, watched) in (0..).zip(self.slots.iter().flatten()) {
+            self.index.insert_unique(hash_of(&slot), slot, &hash_of);
+            watched.watchers.for_each(|watcher, _| {
+                self.by_watcher
+                    .entry(watcher)
+                    .or_default()
+                    .paths
+                    .insert(slot);
+            });
+        }
     }
 
     /// The watcher's modes on the path in a slot.
@@ -633,7 +677,7 @@ impl WatchTable {
 
     /// Calls `f` with the path and watcher of about `max` watches, beginning at position `from`,
     /// which is 0 at first. Returns where to continue, unless these were the last ones. The table
-    /// may change between two calls.
+    /// may change between two calls; if it shrinks, some watches are skipped.
     pub fn visit(
         &self,
         from: usize,

@@ -229,3 +229,18 @@ fn a_path_counts_once_for_all_its_watchers() {
     fired(&mut table, &changed(&path));
     assert_eq!(table.bytes(), 0);
 }
+
+#[test]
+fn a_table_shrinks_after_a_burst_and_keeps_its_other_watches() {
+    let mut table = WatchTable::new();
+    (0..5000).for_each(|it| _ = table.add(WatcherId(0), &format!("/{it}"), Modes::DATA));
+    table.add(WatcherId(1), "/a", Modes::RECURSIVE);
+    table.add(WatcherId(2), "/a/b", Modes::DATA);
+    assert_eq!(fired(&mut table, &changed("/a/c")).len(), 1);
+    table.remove_watcher(WatcherId(0));
+    table.shrink();
+    assert_eq!(table.slots.capacity(), 2);
+    assert_eq!(fired(&mut table, &changed("/a/b")).len(), 2);
+    table.remove_watcher(WatcherId(1));
+    assert_eq!(table.bytes(), 0);
+}

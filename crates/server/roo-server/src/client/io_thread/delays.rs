@@ -40,6 +40,7 @@ impl Sockets {
                 report_watch(&self.shared, conn, self.shared.clock.now());
             }
         }
+        io_shared.watches.shrink();
         self.watch_bytes = io_shared.watches.bytes();
         self.tenants
             .publish_watch_counts(self.index, &mut io_shared.watches);
