@@ -11,6 +11,7 @@ use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 
 use super::Admin;
+use super::heap_trimmer::HeapTrimmer;
 use super::leaderless_warning::{LeaderlessWarning, is_leaderless};
 use crate::shared::Shared;
 
@@ -33,9 +34,8 @@ fn run(admin: &Admin, stop: &Receiver<()>) {
     let mut leaderless_warning = LeaderlessWarning::default();
     let stall_warning = LogLimiter::default();
     let rival_error = LogLimiter::default();
-    let mut release_at = Instant::now();
+    let mut trimmer = HeapTrimmer::new(admin.shared.memory.budget.limit);
     loop {
-        release_free_memory(&admin.shared, &mut release_at);
         warn_of_stalled_disk(&admin.shared, &stall_warning);
         leaderless_warning.check(admin);
         log_rival_leader(admin, &rival_error);
@@ -43,23 +43,12 @@ fn run(admin: &Admin, stop: &Receiver<()>) {
         if let Some(console) = admin.shared.console() {
             console.tick();
         }
-        if stop.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
-            return;
+        let next_round = Instant::now() + INTERVAL;
+        while let Some(rest) = next_round.checked_duration_since(Instant::now()) {
+            if stop.recv_timeout(trimmer.poll().min(rest)) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
         }
-    }
-}
-
-/// Returns free memory to the system while the process uses over half of its limit. Deleted nodes leave
-/// holes in the heap that larger ones can't use.
-fn release_free_memory(shared: &Shared, next_at: &mut Instant) {
-    /// Other threads may wait for the allocator meanwhile, so pause for this many times as long.
-    const PAUSE_FACTOR: u32 = 20;
-    let began = Instant::now();
-    let is_large =
-        |own: roo_os::process::Status| own.resident_bytes > shared.memory.budget.limit / 2;
-    if began >= *next_at && roo_os::process::own_status().is_some_and(is_large) {
-        roo_os::memory::release_free_pages();
-        *next_at = began + began.elapsed() * PAUSE_FACTOR;
     }
 }
 

@@ -1,0 +1,76 @@
+//! Returns free memory to the system while the process uses over half of its limit. Deleted nodes and sent
+//! replies leave holes in the heap that larger blocks can't use, and that no budget counts.
+
+use std::time::{Duration, Instant};
+
+/// A burst of large requests can grow the heap by several megabytes in this time.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Other threads may wait for the allocator during a trim, so routine ones are this many times as far apart
+/// as they take, and at least [`MIN_PAUSE`].
+const PAUSE_FACTOR: u32 = 20;
+const MIN_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct HeapTrimmer {
+    limit_bytes: u64,
+    /// The lowest resident size since the last trim.
+    lowest_bytes: u64,
+    next_routine_trim: Instant,
+}
+
+impl HeapTrimmer {
+    pub(super) fn new(limit_bytes: u64) -> Self {
+        Self {
+            limit_bytes,
+            lowest_bytes: 0,
+            next_routine_trim: Instant::now(),
+        }
+    }
+
+    /// Trims the heap if necessary, and returns the longest time until the next call.
+    pub(super) fn poll(&mut self) -> Duration {
+        let (began, bytes) = (Instant::now(), resident_bytes());
+        self.lowest_bytes = self.lowest_bytes.min(bytes);
+        if bytes <= self.limit_bytes / 2 {
+            return Duration::MAX;
+        }
+        if began >= self.next_routine_trim || self.is_urgent(bytes) {
+            roo_os::memory::release_free_pages();
+            self.lowest_bytes = resident_bytes();
+            self.next_routine_trim = began + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
+        }
+        POLL_INTERVAL
+    }
+
+    /// Whether the process is close to its limit, and still growing.
+    const fn is_urgent(&self, bytes: u64) -> bool {
+        bytes > self.limit_bytes / 10 * 9
+            && bytes.saturating_sub(self.lowest_bytes) > self.limit_bytes / 24
+    }
+}
+
+fn resident_bytes() -> u64 {
+    roo_os::process::own_status().map_or(0, |it| it.resident_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_growth_near_the_limit_is_urgent() {
+        let is_urgent = |lowest_bytes, bytes| {
+            HeapTrimmer {
+                lowest_bytes,
+                ..HeapTrimmer::new(200)
+            }
+            .is_urgent(bytes)
+        };
+        assert!(is_urgent(175, 185));
+        assert!(!is_urgent(110, 175));
+        assert!(
+            !is_urgent(300, 301),
+            "data beyond the limit causes no constant trimming"
+        );
+    }
+}
