@@ -242,7 +242,8 @@ pub fn put_optional_string(out: &mut Vec<u8>, value: Option<&str>) {
 }
 
 fn has_supplementary(text: &str) -> bool {
-    text.as_bytes().iter().any(|byte| *byte >= 0xF0)
+    // `is_ascii` checks many bytes at once.
+    !text.is_ascii() && text.as_bytes().iter().any(|byte| *byte >= 0xF0)
 }
 
 fn put_utf16_unit(out: &mut Vec<u8>, unit: u16) {

@@ -23,22 +23,32 @@ pub fn is_valid(path: &str) -> bool {
     let Some(rest) = path.strip_prefix('/') else {
         return false;
     };
-    // Check the bytes in a single pass: this runs for every write, and most paths are ASCII.
-    // A name is invalid if it's empty, "." or "..".
-    let is_name = |length: usize, dots: usize| length > 2 || length > dots;
-    let (mut length, mut dots, mut is_ascii) = (0, 0, true);
-    for byte in rest.bytes() {
-        match byte {
-            b'/' if is_name(length, dots) => (length, dots) = (0, 0),
-            b'/' | ..=0x1F | 0x7F => return false,
-            _ => {
-                length += 1;
-                dots += usize::from(byte == b'.');
-                is_ascii &= byte.is_ascii();
-            }
+    let is_name = |name: &str| !matches!(name, "" | "." | "..");
+    is_plain(path.as_bytes()) || (rest.split('/').all(is_name) && !rest.chars().any(is_forbidden))
+}
+
+/// Whether an absolute path is printable ASCII, and none of its names is empty or begins with a dot. This
+/// runs for every write, and without an early exit, the compiler checks a block of bytes at once.
+fn is_plain(path: &[u8]) -> bool {
+    const BLOCK: usize = 16;
+    let has_plain_pairs = |bytes: &[u8]| {
+        let pairs = bytes.iter().zip(bytes.get(1..).unwrap_or_default());
+        pairs.fold(true, |all, (a, b)| {
+            all & matches!(b, b' '..=b'~') & !((*a == b'/') & matches!(b, b'.' | b'/'))
+        })
+    };
+    let mut rest = path;
+    while let Some(block) = rest.first_chunk::<{ BLOCK + 1 }>() {
+        if !has_plain_pairs(block) {
+            return false;
         }
+        rest = rest.get(BLOCK..).unwrap_or_default();
     }
-    is_name(length, dots) && (is_ascii || !rest.chars().any(is_forbidden))
+    !path.ends_with(b"/")
+        && match path.last_chunk::<{ BLOCK + 1 }>() {
+            Some(block) => has_plain_pairs(block),
+            None => has_plain_pairs(path),
+        }
 }
 
 /// Whether a node with this path may be loaded from a file: older servers allowed more characters.
@@ -84,7 +94,15 @@ pub fn join(parent: &str, name: &str) -> String {
 /// The path of a sequential node: `prefix` and ten digits, one of which may be a minus sign.
 #[must_use]
 pub fn sequential(prefix: &str, sequence: i32) -> String {
-    format!("{prefix}{sequence:010}")
+    let Ok(mut rest) = u32::try_from(sequence) else {
+        return format!("{prefix}{sequence:010}");
+    };
+    // `format!` would allocate twice, and pad with one zero at a time.
+    let mut digits = [0; 10];
+    for digit in digits.iter_mut().rev() {
+        (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
+    }
+    [prefix, str::from_utf8(&digits).unwrap_or_default()].concat()
 }
 
 /// Whether `path` is `ancestor` or one of its descendants.
@@ -99,6 +117,19 @@ pub fn is_under(path: &str, ancestor: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn faults_are_found_at_every_offset() {
+        for (before, after) in (1..40).flat_map(|it| [(it, 1), (it, 30)]) {
+            let around = |middle| format!("/{}{middle}{}", "a".repeat(before), "b".repeat(after));
+            for fault in ["//", "/./", "/../", "\0", "\x7F", "\u{80}"] {
+                assert!(!is_valid(&around(fault)), "{}", around(fault));
+            }
+            for harmless in ["/", "/.", "/.../", " ~", "\u{E9}"] {
+                assert!(is_valid(&around(harmless)), "{}", around(harmless));
+            }
+        }
+    }
 
     #[test]
     fn valid_and_invalid_paths_are_apaches() {

@@ -195,8 +195,17 @@ impl AclTable {
 
     /// Copies the ACL `id` from the table `from`, and adds a reference to the copy. The list and
     /// its index are shared, so this takes constant time.
+    #[inline]
     pub(crate) fn acquire_copy(&mut self, from: &Self, id: AclId) -> AclId {
-        let Some(original) = from.entry(id).filter(|_| id != AclId::OPEN) else {
+        if id == AclId::OPEN {
+            id
+        } else {
+            self.copy_entry(from, id)
+        }
+    }
+
+    fn copy_entry(&mut self, from: &Self, id: AclId) -> AclId {
+        let Some(original) = from.entry(id) else {
             return AclId::OPEN;
         };
         let existing = self.by_address.get(&original.address()).copied();

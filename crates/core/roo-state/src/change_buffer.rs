@@ -117,10 +117,23 @@ pub struct ChangeBuffer {
 fn buckets(path: &[u8]) -> impl Iterator<Item = usize> {
     let names = path.split(|byte| *byte == b'/').skip(1);
     let names = names.take_while(|name| !name.is_empty()).take(DEPTHS);
-    names.enumerate().scan(0u32, |hash, (depth, name)| {
-        let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x9E37_79B1);
-        *hash = name.iter().fold(*hash, mix);
-        Some(depth * BUCKETS + (*hash >> 24) as usize)
+    names.enumerate().scan(0u64, |hash, (depth, name)| {
+        let mix = |hash: u64, word: u64| {
+            (hash.rotate_left(29) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15)
+        };
+        let (words, rest) = name.as_chunks();
+        let last = rest
+            .iter()
+            .fold(0, |word, byte| (word << 8) | u64::from(*byte));
+        *hash = mix(
+            words
+                .iter()
+                .copied()
+                .map(u64::from_le_bytes)
+                .fold(*hash, mix),
+            last,
+        );
+        Some(depth * BUCKETS + (*hash >> 56) as usize)
     })
 }
 

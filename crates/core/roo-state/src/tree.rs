@@ -197,12 +197,15 @@ impl Tree {
         }
         let mut rest = path.as_bytes();
         loop {
-            let Some(front) = rest.strip_suffix(self.name_of(node)) else {
+            let name = self.name_of(node);
+            let Some(([front @ .., b'/'], last)) =
+                rest.split_at_checked(rest.len().wrapping_sub(name.len()))
+            else {
                 return false;
             };
-            let Some(front) = front.strip_suffix(b"/") else {
+            if !is_same_name(last, name) {
                 return false;
-            };
+            }
             rest = front;
             if node.parent == ROOT.0 {
                 return rest.is_empty();
@@ -602,7 +605,8 @@ impl Tree {
         }
         parent_info.num_children -= 1;
         let ephemerals = u32::from(self.is_ephemeral(id));
-        let overhead = self.path_len(id) as u64 + self.acls.cost(self.acl_id(id));
+        let path_bytes = self.path_len(id);
+        let overhead = path_bytes as u64 + self.acls.cost(self.acl_id(id));
         self.update_ancestors(parent, |parent_info| {
             parent_info.descendants -= 1;
             parent_info.overhead_below -= overhead;
@@ -610,19 +614,21 @@ impl Tree {
             parent_info.bytes_below -= bytes;
         });
         self.index.remove(hash, id.0);
-        self.clear(id);
+        self.clear(id, path_bytes);
         self.nodes.release(id.0);
     }
 
     /// Frees everything that belongs to a node, except its slot.
-    fn clear(&mut self, id: NodeId) {
+    fn clear(&mut self, id: NodeId, path_bytes: usize) {
+        let stat = self.persisted(id);
         if !self.at(id).has(NOT_IN_DIGEST) {
-            let hash = digest::stat_hash(&self.persisted(id));
+            let hash = digest::stat_hash(&stat);
             self.stat_hash = self.stat_hash.wrapping_sub(hash);
         }
         self.digest = self.digest.wrapping_sub(self.digest_of(id));
-        self.unregister_kind(id, self.owner(id));
-        self.bytes -= (self.path_len(id) + self.at(id).data_len()) as u64;
+        self.unregister_kind(id, stat.ephemeral_owner);
+        self.bytes -= (path_bytes + self.at(id).data_len()) as u64;
+
         let node = self.nodes.at_mut(id.0);
         self.acls.release(node.acl);
         self.blobs.release(node.blob);
@@ -741,6 +747,16 @@ impl Tree {
             cursor.before_change(self, id);
             self.snapshot = Some(cursor);
         }
+    }
+}
+
+/// Compares two names of the same length. Most are too short to be worth a call of `memcmp`.
+#[inline]
+fn is_same_name(a: &[u8], b: &[u8]) -> bool {
+    match b.len() {
+        4..=7 => a.first_chunk::<4>() == b.first_chunk() && a.last_chunk::<4>() == b.last_chunk(),
+        8..=16 => a.first_chunk::<8>() == b.first_chunk() && a.last_chunk::<8>() == b.last_chunk(),
+        _ => a == b,
     }
 }
 

@@ -116,7 +116,7 @@ impl Tree {
             self.acls.retain(new.acl);
             self.overwrite(kept, &new);
         }
-        self.clear(dropped);
+        self.clear(dropped, self.path_len(dropped));
     }
 
     /// Replaces everything but a node's children.

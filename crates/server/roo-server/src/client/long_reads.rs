@@ -105,6 +105,9 @@ impl Round<'_> {
         conn: &mut Connection,
         header: RequestHeader,
     ) -> ReadProgress {
+        if conn.budget.registration.is_none() {
+            return ReadProgress::NotApplicable;
+        }
         let pending = conn.budget.registration.take();
         let Some(mut pending) = pending.filter(|_| is_set_watches(header.op)) else {
             return ReadProgress::NotApplicable;

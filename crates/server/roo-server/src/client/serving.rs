@@ -193,7 +193,9 @@ impl Round<'_> {
                 break;
             }
             at = end;
-            (conn.write_ticket, conn.input_ticket) = (None, None);
+            if conn.write_ticket.is_some() || conn.input_ticket.is_some() {
+                (conn.write_ticket, conn.input_ticket) = (None, None);
+            }
         }
         if was_admitted && at == 0 {
             // Something else holds the write back, so it must not keep others waiting.
