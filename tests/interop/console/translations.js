@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 
 const ROOT = process.env.REPOSITORY ?? fileURLToPath(new URL('../../..', import.meta.url));
 const FILES = join(ROOT, 'crates/server/roo-http/files');
-const SOURCES = ['crates/server/roo-http/src', 'crates/server/roo-config/src', 'crates/client/roo-status/src'];
+const SOURCES = ['crates/server', 'crates/client/roo-status/src'];
 
 const read = (name) => readFileSync(join(FILES, name), 'utf8');
 const placeholders = (text) => [...new Set(text.match(/\{[a-z]\w*\}/gi))].sort().join();

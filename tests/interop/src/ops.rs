@@ -175,8 +175,7 @@ fn is_meant(file: &str, line: &str, block: &[&str]) -> bool {
         return true;
     }
     // C-143: RooKeeper adds lines to the original answer.
-    let tells_more = ["mntr", "conf", "dirs", "srvr"].map(|word| format!("looking/{word}.txt"));
-    if (sign == "+" || text.is_empty()) && tells_more.iter().any(|one| one == file) {
+    if (sign == "+" || text.is_empty()) && matches!(file, "looking/srvr.txt" | "looking/mntr.txt") {
         return true;
     }
     if file.ends_with(".http") && is_meant_over_http(file, text) {
@@ -201,8 +200,8 @@ fn is_meant_over_http(file: &str, text: &str) -> bool {
     names.iter().any(|name| text.starts_with(name))
         // C-205.
         || file == "leader/admin/observers.http"
-        // C-210.
-        || file == "looking/admin/monitor.http"
+        // Only the status of an error page counts.
+        || (file == "looking/admin/monitor.http" && !text.starts_with("HTTP/1.1 200"))
 }
 
 /// The metric that a line shows.

@@ -7,7 +7,10 @@ use clap::Command;
 /// aren't hidden are listed.
 const GROUPS: [(&str, &str); 9] = [
     ("Read nodes", "get ls stat tree find du watch getAcl"),
-    ("Change nodes", "create set delete deleteall cp mv setAcl"),
+    (
+        "Change nodes",
+        "create set edit delete deleteall cp mv setAcl",
+    ),
     (
         "More on nodes",
         "shell export import mirror sync getAllChildrenNumber",
@@ -17,9 +20,12 @@ const GROUPS: [(&str, &str); 9] = [
         "lock elect counter barrier member wait-for",
     ),
     ("Run servers", "server init join ensemble observe migrate"),
-    ("Monitor", "status doctor top console ping bench"),
+    ("Monitor", "status doctor events top console ping bench"),
     ("Administer", "config reconfig leader client session quota"),
-    ("Back up, repair", "backup restore recover log snapshot"),
+    (
+        "Back up, repair",
+        "backup restore undo recover log snapshot",
+    ),
     (
         "Security, other",
         "cert token encryption whoami version completions",

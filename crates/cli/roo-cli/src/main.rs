@@ -113,6 +113,10 @@ enum Command {
     Leader(ensemble::leader::LeaderArguments),
     /// Find problems in an ensemble, and say what to do about them.
     Doctor(doctor::DoctorArguments),
+    /// Show what has happened: elections, lost servers and sessions.
+    Events(roo_ops::events::EventsArguments),
+    /// Bring back a subtree that was deleted by mistake.
+    Undo(roo_ops::undo::UndoArguments),
     /// Migrate from Apache ZooKeeper or another service.
     Migrate(migrate::MigrateArguments),
     /// Run an observer of a RooKeeper or Apache ZooKeeper ensemble.
@@ -250,6 +254,8 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         Some(Command::Token(arguments)) => roo_ops::setup::tokens::run(arguments, &global, json),
         Some(Command::Top(arguments)) => top::run(arguments, &global),
         Some(Command::Doctor(arguments)) => doctor::run(arguments, &global),
+        Some(Command::Events(arguments)) => roo_ops::events::run(arguments, &global, json),
+        Some(Command::Undo(arguments)) => roo_ops::undo::run(arguments, &global, json),
         Some(Command::Migrate(arguments)) => migrate::run(arguments, &global, json),
         Some(Command::Observe(arguments)) => observe::run(*arguments, &global, json),
         Some(Command::Client(arguments)) => administration::clients(arguments, &global, json),

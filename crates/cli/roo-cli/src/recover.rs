@@ -6,7 +6,6 @@
 mod ensemble;
 mod stopped;
 
-use std::io::{self, IsTerminal as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -118,16 +117,8 @@ impl Dialogue {
     /// Shows what may be lost, as `text` or as `loss`. Ends the command unless the operator agrees.
     fn confirm(self, text: &str, loss: &Value) -> Result<(), Failure> {
         self.show(text)?;
-        if self.is_accepted {
+        if self.is_accepted || (!self.json && terminal::confirm()?) {
             return Ok(());
-        }
-        if !self.json && io::stdin().is_terminal() && io::stdout().is_terminal() {
-            self.show("Type yes to continue:")?;
-            let mut answer = String::new();
-            if io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes" {
-                return Ok(());
-            }
-            self.show("The answer wasn't yes.")?;
         }
         let text = "Nothing was changed. To continue, add --accept-data-loss.";
         self.finish(text, &json!({ "loss": loss, "accepted": false }))?;

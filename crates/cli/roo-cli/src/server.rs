@@ -22,7 +22,7 @@ use roo_server::server::{self, CheckedData};
 use roo_shell::failure::{Exit, Failure, exit_with};
 use roo_shell::output::Output;
 use roo_shell::terminal;
-use roo_telemetry::recent_problems::RecentProblems;
+use roo_telemetry::event_log::EventLog;
 use sd_notify::NotifyState;
 use serde_json::json;
 use signal_hook::consts::SIGPIPE;
@@ -78,6 +78,9 @@ pub(crate) struct ServerArguments {
     /// certificate, use $ROO_CERT or else its own.
     #[arg(long, conflicts_with_all = ["check", "status", "temporary"])]
     alive: bool,
+    /// Delete all but this many snapshots and their logs, as `zkCleanup.sh`.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(3..), conflicts_with_all = ["check", "status", "alive", "temporary"], hide = true)]
+    purge: Option<u32>,
     /// Run a server for a test: on a free port, without an admin port, and with data that
     /// disappears. Print a line of JSON when it's ready, and end with the parent process.
     #[arg(
@@ -230,11 +233,14 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
         }
         return check(config, arguments.json);
     }
+    if let Some(count) = arguments.purge {
+        return purge(&config, count as usize);
+    }
     if arguments.is_probe() {
         return status::run(&config, arguments.status, arguments.json);
     }
-    let problems = Arc::default();
-    let log_level = logging::start(config.log_format, &config.log_level, Arc::clone(&problems));
+    let events = Arc::default();
+    let log_level = logging::start(config.log_format, &config.log_level, Arc::clone(&events));
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
@@ -243,7 +249,7 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
         settings,
         log_level,
     };
-    serve(config, config_source, problems)
+    serve(config, config_source, events)
 }
 
 /// Checks the data of a server with this configuration.
@@ -265,6 +271,14 @@ fn check(config: ServerConfig, json: bool) -> Result<(), Failure> {
     let zxid = last.to_string();
     let object = json!({ "data_dir": dir, "nodes": nodes, "sessions": sessions, "zxid": zxid });
     Output::new(json).result(format!("the configuration is valid\n{text}"), &object)
+}
+
+/// Deletes old files. This takes no lock, because the server may be running.
+fn purge(config: &ServerConfig, retain: usize) -> Result<(), Failure> {
+    let files = server::purge_data(config, retain).map_err(start_failure)?;
+    files
+        .iter()
+        .try_for_each(|it| terminal::print(format_args!("Removing file: {}", it.display())))
 }
 
 /// Converts a server's start error into a command failure with the same exit code.
@@ -381,7 +395,7 @@ fn report_panics() {
 fn serve(
     config: ServerConfig,
     mut config_source: ConfigSource<'_>,
-    problems: Arc<RecentProblems>,
+    events: Arc<EventLog>,
 ) -> Result<(), Failure> {
     if let Err(error) = raise_descriptor_limit() {
         tracing::warn!(%error, "cannot raise the limit of open files; the server may run out of connections");
@@ -395,7 +409,7 @@ fn serve(
             return exit_with(1);
         }
     };
-    let running = match ServerWithHttp::start(config, problems) {
+    let running = match ServerWithHttp::start(config, events) {
         Ok(running) => running,
         Err(error) => {
             logging::fail(format, &error);
@@ -413,6 +427,14 @@ fn serve(
             "started"
         ),
     }
+    // Tests that start Apache's image or script wait for these words.
+    if let Some(address) = server.address().or(server.secure_address())
+        && (config_source.arguments.config.container
+            || std::env::var_os("ROOKEEPER_STARTED_BY_SCRIPT").is_some())
+    {
+        tracing::info!("binding to port {}/{address}", address.ip());
+    }
+    temporary::ADMIN.get_or_init(|| Arc::downgrade(server.admin()));
     notify(NotifyState::Ready);
     signals
         .forever()

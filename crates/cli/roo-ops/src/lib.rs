@@ -11,6 +11,7 @@
 //! - [`console`]: opens the web console with the command line's credentials.
 //! - [`setup`]: `roo init`, `roo join` and `roo token`.
 //! - [`doctor`]: finds problems.
+//! - [`events`], [`undo`]: what has happened, and how to reverse a delete.
 //! - `backup_source`: reads a backup as of a point in time.
 //! - [`files`]: `roo log` and `roo snapshot`.
 //! - [`backup`], [`restore`]: save and compare backups, and bring data back.
@@ -25,6 +26,7 @@ pub mod console;
 pub mod doctor;
 pub mod encryption;
 pub mod ensemble;
+pub mod events;
 pub mod files;
 pub mod migrate;
 pub mod ping;
@@ -34,3 +36,4 @@ pub mod restore;
 pub mod servers;
 pub mod setup;
 pub mod top;
+pub mod undo;

@@ -161,6 +161,21 @@ pub fn print_json(value: &impl Serialize) -> Result<()> {
     print(escape_json(&text))
 }
 
+/// Asks the user to type yes. Returns false without a terminal.
+pub fn confirm() -> Result<bool> {
+    use io::IsTerminal as _;
+    if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+        return Ok(false);
+    }
+    print("Type yes to continue:")?;
+    let mut answer = String::new();
+    let is_yes = io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes";
+    if !is_yes {
+        print("The answer wasn't yes.")?;
+    }
+    Ok(is_yes)
+}
+
 /// Prints text and flushes it.
 pub fn print_text(text: &str) -> Result<()> {
     print_raw(&escape_multiline(text))

@@ -119,6 +119,9 @@ impl EntryRef<'_> {
     }
 }
 
+/// The child that restores use for [`Change::AdvanceSequence`].
+pub const COUNTER_CHILD: &str = "roo-restore-counter";
+
 /// The sequence number of a node's next sequential child, which equals the number of children ever
 /// created. `cversion` is creations plus deletions, and `num_children` is creations minus
 /// deletions, so their mean is the number of creations.

@@ -6,9 +6,11 @@
 //! - [`waiting`][]: explains an election that is blocked by recovering voters
 //! - [`probe`][]: gets a server's status with four-letter words
 //! - [`health`][]: the health of an ensemble, and the rules that find its problems
+//! - [`events`][]: what has happened to servers and clients
 //! - [`responses`][]: the responses to admin commands on the client port
 //! - [`hexadecimal`][]: writes and parses session ids and zxids as hexadecimal strings
 
+pub mod events;
 pub mod health;
 pub mod hexadecimal;
 pub mod probe;

@@ -181,3 +181,28 @@ pub struct Problem {
     pub level: String,
     pub text: String,
 }
+
+/// What the command `undo` would restore, or has restored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Undo {
+    /// The top of the deleted subtree.
+    pub path: String,
+    /// The last transaction of the deletion, in hexadecimal, and its time in ms since 1970.
+    pub zxid: String,
+    pub deleted_at: i64,
+    /// Who deleted it. The address and the user are only known for recent clients.
+    pub session: String,
+    pub address: Option<String>,
+    pub user: Option<String>,
+    /// The number of nodes that come back, and the first of their paths.
+    pub nodes: usize,
+    pub first_paths: Vec<String>,
+    /// The number of nodes that exist again, and stay as they are.
+    pub existing: usize,
+    /// The number of nodes that were ephemeral, or that the caller couldn't read.
+    pub skipped: usize,
+    /// The number of other deletions in the subtree in the hour before.
+    pub earlier: usize,
+    pub is_restored: bool,
+}

@@ -44,6 +44,8 @@ pub struct ServerStatus {
     pub writes: Option<Latency>,
     /// How long the disk takes to make writes durable.
     pub syncs: Option<Latency>,
+    /// How long a sync takes, if the disk has been slow for several seconds and still is.
+    pub slow_sync_ms: Option<u64>,
     /// The number of writes below each top-level node. Empty unless `mntr` is allowed.
     pub written: BTreeMap<String, u64>,
     /// The disk with the logs.
@@ -141,7 +143,8 @@ pub enum Product {
     Apache,
 }
 
-/// Latency statistics since the server's start or the last reset.
+/// Latency statistics. RooKeeper's percentiles cover the last minute, and the other values the time since
+/// the server's start or the last reset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Latency {

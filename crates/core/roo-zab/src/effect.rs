@@ -11,6 +11,24 @@ use roo_proto::recovery::{Recovering, WitnessedZxids};
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, Proposal};
 
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferReason {
+    /// See [`crate::Event::TransferLeadership`].
+    Requested,
+    SlowDisk,
+    Priority,
+}
+
+/// A handover that this server has completed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handover {
+    /// The epoch in which it was the leader.
+    pub epoch: u32,
+    pub to: ServerId,
+    pub reason: TransferReason,
+}
+
 /// The server's role, as far as clients are concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {

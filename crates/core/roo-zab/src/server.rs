@@ -68,6 +68,8 @@ pub(crate) struct Server {
     /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last
     /// served.
     pub(crate) has_seen_withdrawal: bool,
+    /// Only for the log.
+    pub(crate) last_handover: Option<crate::effect::Handover>,
     /// The epoch in which this process last served as a learner.
     pub(crate) followed_epoch: Option<u32>,
     pub(crate) sync_time: SyncTime,

@@ -96,6 +96,7 @@ impl Zab {
                 forced_position: Position::default(),
                 claimed_epoch: 0,
                 has_seen_withdrawal: false,
+                last_handover: None,
                 followed_epoch: None,
                 sync_time: SyncTime::default(),
                 connectivity: Connectivity::default(),
@@ -285,7 +286,12 @@ impl Zab {
             return;
         };
         if let Event::TransferLeadership { to } = event {
-            leader.on_transfer(*to, server, effects);
+            leader.on_transfer(
+                *to,
+                crate::effect::TransferReason::Requested,
+                server,
+                effects,
+            );
         } else if matches!(event, Event::PingNow) {
             leader.ping_now(server, effects);
         } else {

@@ -66,7 +66,9 @@ impl Default for Clock {
 }
 
 #[allow(clippy::disallowed_methods)] // This is the wrapper that other code must use.
-fn wall_now() -> WallTime {
+/// The wall clock.
+#[must_use]
+pub fn wall_now() -> WallTime {
     let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

@@ -40,9 +40,12 @@ pub fn fatal_with(code: i32, reason: &str) -> ! {
     std::process::exit(code)
 }
 
+/// The end of the last log line before [`restart_process`].
+pub const RESTARTING: &str = "the server starts again";
+
 /// Restarts the program in the same process, so that a supervisor doesn't notice.
 pub fn restart_process(why: &str) -> ! {
-    tracing::info!("{why}: the server starts again");
+    tracing::warn!("{why}: {RESTARTING}");
     flush_log();
     let error = roo_os::process::restart(&[]);
     fatal(&format!("cannot start again: {error}; start the server"))

@@ -7,7 +7,7 @@ import { h, show } from './dom.js';
 import { ensemblePage } from './ensemble.js';
 import { hotPage } from './hot.js';
 import { fromServer, language, t } from './i18n.js';
-import { locksPage } from './locks.js';
+import { locksPage, systemsPage } from './locks.js';
 import { loginForm } from './login.js';
 import { calm, confirm, explain, note, toast } from './parts.js';
 import { Events, get, post, session } from './server.js';
@@ -20,6 +20,7 @@ const PAGES = [
   ['tree', t('Tree'), treePage, 'M3 2v10.5h5.5M3 6.5h5.5M9 5h4.5v3H9zM9 11h4.5v3H9z', true],
   ['clients', t('Clients'), clientsPage, 'M8 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM3 13.5c0-2.5 2-4 5-4s5 1.5 5 4'],
   ['locks', t('Locks'), locksPage, 'M3.5 7.5h9v6h-9zM5.5 7.5V5a2.5 2.5 0 0 1 5 0v2.5', true],
+  ['systems', t('Systems'), systemsPage, 'M3 3h4v4H3zM9 3h4v4H9zM3 9h4v4H3zM9 9h4v4H9z', true],
   ['hot', t('Hot spots'), hotPage, 'M3 13.5V9M6.5 13.5V3M10 13.5V6.5M13.5 13.5v-3', true],
   ['backups', t('Backups'), backupsPage, 'M3 8a5 5 0 1 0 1.5-3.5L3 6M3 3v3h3M8 5.5V8l2 1.5'],
 ];

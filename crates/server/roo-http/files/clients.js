@@ -41,10 +41,16 @@ export function clientsPage(app) {
   let names = new Map();
   let filter = '';
   let order = null;
-  const ask = (after) => get('clients', { filter: filter || null, after });
+  function ask(after) {
+    // The servers don't know these names.
+    const named = [...names].filter(([, name]) => filter && name.toLowerCase().includes(filter.toLowerCase()));
+    const sessions = named.slice(0, 100).map(([session]) => session);
+    return get('clients', { filter: filter || null, sessions: sessions.join() || null, after });
+  }
   const refresh = () =>
     facts.load(async () => {
-      const [first] = await Promise.all([ask(), findNames()]);
+      await findNames();
+      const first = await ask();
       // Further pages stay as they are until they are asked for again.
       const rest = facts.value?.filter === filter ? facts.value.rest : [];
       return { ...first, filter, rest, next: rest.length > 0 ? facts.value.next : first.next };
@@ -99,7 +105,7 @@ export function clientsPage(app) {
     );
   }
 
-  const nameOf = (client) => names.get(client.session) ?? client.user ?? client.address ?? client.session;
+  const nameOf = (client) => client.user ?? client.address ?? client.session;
 
   return {
     title: () => t('Clients'),
@@ -119,13 +125,13 @@ export function clientsPage(app) {
           t('When a session ends, its ephemeral nodes are deleted and its locks are released.'),
         ),
         command(app.address(), 'client', 'list'),
-        filterBox(t('Filter by address, user or session'), filter, (text) => {
+        filterBox(t('Filter by name, address or session'), filter, (text) => {
           filter = text;
           app.replaceQuery({ filter, by: order });
           search();
         }),
         loaded(facts, refresh, (value) => {
-          const clients = [...value.clients, ...value.rest];
+          const clients = [...value.clients, ...value.rest].map((it) => ({ ...it, label: names.get(it.session) }));
           const details = isSession(value.filter) && activity.value && activityOf(activity.value);
           if (clients.length === 0)
             return [
@@ -187,7 +193,7 @@ function table(clients, nameOf, [order, choose], end) {
   const cell = (label, value, more) => h.td({ 'data-label': label, class: 'number', ...more }, value);
   const column = (key, text, title) => sortable(text, key === order, () => choose(key), title);
   const link = (client, text) => h.a({ href: `#/clients?filter=${client.session}` }, text);
-  const details = (client) => [client.user, client.address].filter((text) => text && text !== nameOf(client));
+  const details = (client) => [client.label, client.address].filter((text) => text && text !== nameOf(client));
   return h.div(
     { class: 'scroll' },
     h.table(

@@ -151,7 +151,11 @@ export function ensemblePage(app) {
             { class: event.level },
             when(event.at, shortTime(event.at)),
             h.span({ class: 'muted' }, event.server == null ? '' : t('Server {id}', { id: event.server })),
-            h.span(event.level !== 'info' && [h.strong(SEVERITIES[event.level]), ' '], visible(fromServer(event.text))),
+            h.span(
+              event.level !== 'info' && [h.strong(SEVERITIES[event.level]), ' '],
+              visible(fromServer(event.text)),
+              event.paths && visible(`: ${event.paths.join(', ')}`),
+            ),
           ),
         ),
       ),

@@ -3,7 +3,7 @@
 import { compare, fromBase64, isGzip, unpack } from './data.js';
 import { h } from './dom.js';
 import { t } from './i18n.js';
-import { author, command, difference, note, when } from './parts.js';
+import { command, difference, note, when, who } from './parts.js';
 import { get, Loaded } from './server.js';
 import { dateTime } from './words.js';
 
@@ -38,7 +38,7 @@ export function nodeHistory(app, latest) {
     });
 
   function entry(change, index) {
-    const summary = [h.span(DEEDS[change.what](author(change))), when(change.at)];
+    const summary = [h.span(DEEDS[change.what](who(change))), when(change.at)];
     const rows = rowsOf(change);
     if (rows.length === 0) return h.div({ class: 'change' }, summary);
     // A link can't be part of a summary, which is a button.

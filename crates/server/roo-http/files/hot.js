@@ -124,7 +124,7 @@ function headline({ sampled_ms: sampled, total, own, subtrees }, top, link) {
 function coverage({ sampled_ms: sampled }, { seconds }) {
   const values = { period: duration(seconds * 1000), sampled: duration(Math.max(sampled, 1000)) };
   return sampled < 0.75 * seconds * 1000
-    ? t('Averages over {sampled} of the last {period}: servers only measure while a console is open.', values)
+    ? t('Averages over {sampled} of the last {period}: the server has started since.', values)
     : t('Averages over the last {period}. Under a high load, they are estimated from samples.', values);
 }
 

@@ -61,28 +61,28 @@ export const contenders = ({ kind, holders, waiting }) =>
 /** What the owner of a node is in its system. The titles are the systems' own terms in any language. */
 export const membership = (member) => h.ol({ class: 'contenders' }, line(member, `${member.system} · ${member.title}`));
 
-export function locksPage(app) {
+export const systemsPage = (app) => locksPage(app, true);
+
+export function locksPage(app, isSystems = false) {
   const facts = new Loaded(app.render);
   let filter = '';
-  const refresh = () => facts.load(() => get('locks'));
+  const refresh = () => facts.load(async () => ({ ...(await get('locks')), [isSystems ? 'locks' : 'systems']: [] }));
   const onFilter = (text) => {
     filter = text;
     app.replaceQuery({ filter });
   };
 
   function lists(locks, systems, cut) {
-    const list = (title, cards) => cards.length > 0 && h.section(h.h2(title), h.ul({ class: 'locks' }, cards));
+    const cards = [...locks.map(lockCard), ...systems.map(systemCard)];
     return [
       filterBox(t('Filter by path, system or client'), filter, onFilter),
       cut && note('info', t('There are more than this page can show. Open a lock in the tree to see who holds it.')),
-      list(t('Locks and elections'), locks.map(lockCard)),
-      list(t('Systems'), systems.map(systemCard)),
-      locks.length + systems.length === 0 && empty(t('No matches')),
+      cards.length > 0 ? h.ul({ class: 'locks' }, cards) : empty(t('No matches')),
     ];
   }
 
   return {
-    title: () => t('Locks and leaders'),
+    title: () => (isSystems ? t('Systems') : t('Locks and leaders')),
     open(route) {
       filter = route.query.get('filter') ?? '';
       return refresh();
@@ -97,14 +97,16 @@ export function locksPage(app) {
         [...holders, ...waiting, ...members].some(({ name, address, session }) => [name, address, session].some(has));
       const shown = locks.filter(fits);
       return [
-        heading(
-          sentence(facts.value),
-          t('Locks of Curator, kazoo and RooKeeper clients, and the leaders and members of Kafka, HBase and others'),
-        ),
-        command(app.address(), 'lock', shown[0]?.path ?? '/my/lock', '--list'),
+        isSystems
+          ? heading(t('Systems'), t('The leaders and members of Kafka, HBase and others'))
+          : heading(sentence(facts.value), t('Locks of Curator, kazoo and RooKeeper clients')),
+        !isSystems && command(app.address(), 'lock', shown[0]?.path ?? '/my/lock', '--list'),
         loaded(facts, refresh, ({ cut }) =>
           locks.length + systems.length === 0 && !cut
-            ? empty(t('No locks or leaders'), t('They appear here with the addresses of their clients.'))
+            ? empty(
+                isSystems ? t('No known systems') : t('No locks or leaders'),
+                t('They appear here with the addresses of their clients.'),
+              )
             : lists(shown, systems.filter(fits), cut),
         ),
       ];

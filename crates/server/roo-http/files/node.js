@@ -7,7 +7,7 @@ import { h } from './dom.js';
 import { nodeHistory } from './history.js';
 import { t } from './i18n.js';
 import { contenders, membership } from './locks.js';
-import { author, copy, empty, plainList, when, who } from './parts.js';
+import { copy, empty, plainList, when, who } from './parts.js';
 import { get, Loaded } from './server.js';
 import { bytes, dateTime, hostOf, number, parentOf } from './words.js';
 
@@ -73,7 +73,7 @@ export function nodePage(app, { reload, slow }) {
     const isSame = last && last.zxid === stat.mzxid && last.what !== 'acl';
     const owner = more?.owner;
     if (stat.modified_at === 0) return h.p({ class: 'lead' }, t('This node has existed from the start.'));
-    const values = { time: when(stat.modified_at), who: isSame && author(last) };
+    const values = { time: when(stat.modified_at), who: isSame && who(last) };
     const created = isSame ? t('Created {time} by {who}.', values) : t('Created {time}.', values);
     const changed = isSame ? t('Changed {time} by {who}.', values) : t('Changed {time}.', values);
     return h.p(
@@ -90,7 +90,7 @@ export function nodePage(app, { reload, slow }) {
   function missing(facts, more) {
     const last = more.history?.find(({ what }) => what === 'deleted');
     if (last) {
-      const values = { time: when(last.at), who: author(last), host: hostOf(last.address) };
+      const values = { time: when(last.at), who: who(last), host: hostOf(last.address) };
       return h.div(
         { class: 'answer' },
         h.p(

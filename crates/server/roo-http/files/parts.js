@@ -2,7 +2,7 @@
 
 import { h, show } from './dom.js';
 import { t } from './i18n.js';
-import { ago, clockTime, dateTime, hostOf, now, quote, shorten, treeLink, visible } from './words.js';
+import { ago, clockTime, dateTime, now, quote, shorten, treeLink, visible } from './words.js';
 
 /** A moment, as people say it; the exact time appears on hovering. */
 export function when(at, text = ago(at)) {
@@ -25,9 +25,6 @@ export function who({ address, user, session }) {
   const href = `#/clients?filter=${encodeURIComponent(session)}`;
   return h.a({ href, title }, h.bdi(shorten(visible(name), 60)));
 }
-
-/** Who has made a change. At that time, the client may have had another port. */
-export const author = (change) => who({ ...change, address: hostOf(change.address) });
 
 export async function copy(text, element) {
   try {

@@ -4,7 +4,7 @@ import { h } from './dom.js';
 import { t } from './i18n.js';
 import { nodePage } from './node.js';
 import { outline } from './outline.js';
-import { author, command, note, when } from './parts.js';
+import { command, note, when, who } from './parts.js';
 import { treeSearch } from './search.js';
 import { get, Loaded } from './server.js';
 import { childOf, parentOf, shorten, treeLink, visible } from './words.js';
@@ -140,7 +140,7 @@ function deletedList({ at: path, children }, deleted) {
         h.li(
           { key: `${one.name} ${one.at}` },
           h.a({ href: treeLink(childOf(path, one.name)) }, h.bdi(shorten(visible(one.name), 40))),
-          h.small(t('{time} by {who}', { time: when(one.at), who: author(one) })),
+          h.small(t('{time} by {who}', { time: when(one.at), who: who(one) })),
         ),
       ),
     ),

@@ -83,7 +83,7 @@ export default {
   'End session': '结束会话',
   'When a session ends, its ephemeral nodes are deleted and its locks are released.':
     '会话结束时，它的临时节点会被删除，持有的锁会被释放。',
-  'Filter by address, user or session': '按地址、用户或会话筛选',
+  'Filter by name, address or session': '按名称、地址或会话筛选',
   'This client is no longer connected': '此客户端已断开连接',
   'No matching clients': '没有匹配的客户端',
   'No clients are connected': '没有已连接的客户端',

@@ -25,8 +25,8 @@ export default {
     '在已上报负载的服务器中，客户端 {client} 占全部请求的 {percent}%：每秒 {rate} 个。',
   'See hot spots': '查看热点',
   'Measuring the load…': '正在测量负载…',
-  'Averages over {sampled} of the last {period}: servers only measure while a console is open.':
-    '最近 {period}中 {sampled}的平均值：服务器只在控制台打开时测量。',
+  'Averages over {sampled} of the last {period}: the server has started since.':
+    '最近 {period}中 {sampled}的平均值：服务器在此期间才启动。',
   'Averages over the last {period}. Under a high load, they are estimated from samples.':
     '最近 {period}的平均值。负载较高时为抽样估算值。',
   'The clients of server {servers} aren’t included: it doesn’t respond, or runs Apache ZooKeeper.|The clients of servers {servers} aren’t included: they don’t respond, or run Apache ZooKeeper.':

@@ -12,6 +12,14 @@ export default {
   '{state}: standalone server, no fault tolerance': '{state}：单机模式，没有容错能力',
   "{state}: can't tolerate any failure": '{state}：无法容忍任何服务器故障',
   "{state}: can't tolerate another failure": '{state}：无法再容忍服务器故障',
+  "{state}: {text}; can't tolerate another failure": '{state}：{text}；无法再容忍服务器故障',
+  '{state}: {text}; can tolerate {count} {_}': '{state}：{text}；可容忍 {count} 台服务器故障',
+  'no response from {servers}': '{servers} 无响应',
+  'no leader for {servers}': '{servers} 没有 Leader',
+  'slow disk on {servers}': '{servers} 的磁盘缓慢',
+  'stalled disk on {servers}': '{servers} 的磁盘无响应',
+  'full disk on {servers}': '{servers} 的磁盘已满',
+  "server {id} isn't in sync": '服务器 {id} 未同步',
   '{state}: can tolerate {count} {_}': '{state}：可容忍 {count} 台服务器故障',
   '{state}: fault tolerance is unknown': '{state}：容错能力未知',
   'Server {leader} is the leader; {count} of {voters} {_} {_} in sync':
@@ -295,12 +303,17 @@ export default {
   'set it to the same value on all servers, and restart them one by one': '在所有服务器上设置相同的值，然后逐台重启',
 
   // Events
-  'started, with RooKeeper {version}': '已启动，版本为 RooKeeper {version}',
-  'became the leader in epoch {epoch}': '成为 Leader，epoch 为 {epoch}',
-  'observes server {id}': '成为服务器 {id} 的 Observer',
-  'follows server {id}': '成为服务器 {id} 的 Follower',
-  'server {id} is back': '服务器 {id} 已恢复连接',
-  'server {id} is gone': '服务器 {id} 已断开连接',
+  'started RooKeeper {version}': '已启动 RooKeeper {version}',
+  'elected leader for epoch {epoch} in {ms} ms: {text}': '用时 {ms} 毫秒当选 epoch {epoch} 的 Leader：{text}',
+  '{_} server {id} in epoch {epoch} after {ms} ms without a leader':
+    '在没有 Leader {ms} 毫秒后，跟随 epoch {epoch} 的服务器 {id}',
+  'no leader: {text}': '没有 Leader：{text}',
+  'this server has started': '此服务器已启动',
+  'server {id} stopped answering': '服务器 {id} 停止响应',
+  'the connection to server {id} was closed': '与服务器 {id} 的连接已关闭',
+  'server {id} is back after {time}': '服务器 {id} 在 {time} 后恢复连接',
+  'lost server {id}: it stopped answering': '失去服务器 {id}：它停止了响应',
+  "lost server {id}: it isn't connected": '失去服务器 {id}：它没有连接',
 
   // Errors
   "This isn't possible: {text}": '无法执行此操作：{text}',

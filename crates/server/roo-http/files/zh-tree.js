@@ -87,12 +87,12 @@ export default {
   'Filter by path, system or client': '按路径、系统或客户端筛选',
   'There are more than this page can show. Open a lock in the tree to see who holds it.':
     '数量过多，本页无法全部显示。在节点树中打开某个锁即可查看持有者。',
-  'Locks and elections': '锁与选举',
+  'No known systems': '没有已知的系统',
   Systems: '系统',
   'No matches': '没有匹配项',
   'Locks and leaders': '锁与 Leader',
-  'Locks of Curator, kazoo and RooKeeper clients, and the leaders and members of Kafka, HBase and others':
-    'Curator、kazoo 和 RooKeeper 客户端的锁，以及 Kafka、HBase 等系统的 Leader 和成员',
+  'Locks of Curator, kazoo and RooKeeper clients': 'Curator、kazoo 和 RooKeeper 客户端的锁',
+  'The leaders and members of Kafka, HBase and others': 'Kafka、HBase 等系统的 Leader 和成员',
   'No locks or leaders': '没有锁或 Leader',
   'They appear here with the addresses of their clients.': '它们会连同客户端地址一起显示在这里。',
   '{count} lock held|{count} locks held': '{count} 个锁被持有',

@@ -3,7 +3,8 @@
 //!
 //! The console of any server shows the whole ensemble:
 //! - `peer_query`, `peer_client`: the queries between servers, and the code that sends them
-//! - `recorder`, `samples`, `load`: record this server's metrics, events and request load
+//! - `recorder`, `samples`, `load`, `floods`: record this server's metrics and request load
+//! - `commands`: serves `roo events` and `roo undo`
 //!
 //! Pages about the ensemble are visible to everybody who can reach the admin port:
 //! - `overview`, `diagnoses`: the ensemble's health
@@ -25,8 +26,10 @@ pub(crate) mod backups;
 pub(crate) mod changes;
 pub(crate) mod charts;
 pub(crate) mod clients;
+mod commands;
 mod diagnoses;
 pub(crate) mod events;
+mod floods;
 pub(crate) mod history;
 pub(crate) mod hot_spots;
 pub(crate) mod load;
@@ -78,8 +81,9 @@ pub(crate) struct Console {
     dir: Arc<DataDir>,
     /// Provides the client sessions through which the console changes nodes.
     gateway: Arc<Gateway>,
-    /// This server's metrics for the last 24 hours, and its recent events.
+    /// This server's metrics for the last 24 hours.
     recorder: Recorder,
+    commands: std::sync::OnceLock<std::io::Result<commands::CommandQueue>>,
     request_rates: RequestRates,
     load: LoadRecorder,
     lock_acquisitions: AcquisitionCache,
@@ -103,6 +107,7 @@ impl Console {
             dir: Arc::clone(&admin.dir),
             gateway,
             recorder: Recorder::default(),
+            commands: std::sync::OnceLock::new(),
             request_rates: RequestRates::default(),
             load: LoadRecorder::default(),
             lock_acquisitions: AcquisitionCache::default(),
@@ -113,6 +118,7 @@ impl Console {
             restore_source_lock: Arc::default(),
         });
         console.record();
+        console.record_load();
         // This can't fail, because `attach` is called only once per server.
         let _ = admin.shared.console.set(Arc::<Self>::downgrade(&console));
         console

@@ -7,7 +7,7 @@ use roo_config::ServerConfig;
 use roo_gateway::Gateway;
 use roo_server::admin::TunnelServer;
 use roo_server::server::{self, BoundServer, RunningServer};
-use roo_telemetry::recent_problems::RecentProblems;
+use roo_telemetry::event_log::EventLog;
 use thiserror::Error;
 
 use crate::console::Console;
@@ -52,7 +52,7 @@ impl ServerWithHttp {
     ///
     /// # Errors
     /// When a file or port is unavailable, or the data is damaged.
-    pub fn start(config: ServerConfig, problems: Arc<RecentProblems>) -> Result<Self, StartError> {
+    pub fn start(config: ServerConfig, events: Arc<EventLog>) -> Result<Self, StartError> {
         // Bind first, to report a port in use before a long load.
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
@@ -60,7 +60,7 @@ impl ServerWithHttp {
         let join = HttpServer::start_join(bound.config())?;
         // Attach the backend in this callback, before clients are served: callers treat a response
         // on the client port as a sign that the HTTP ports are ready.
-        let (server, (backend, tunnels)) = bound.start(problems, |server| {
+        let (server, (backend, tunnels)) = bound.start(events, |server| {
             let admin = server.admin();
             let gateway = gateway::new(&admin.shared, &admin.config);
             let backend = Backend {

@@ -5,10 +5,12 @@
 //! - `four_letter_words` and [`client_port`]: the threads for commands on the client port
 //! - `disk_thread`: does disk I/O in the background, so that commands don't block on it
 //! - `housekeeping`: periodic warnings, the cluster id, and the console's samples
+//! - `server_events` and `client_events`: notice and describe what happens
 //! - [`metrics`][]: all metrics, for `mntr` and Prometheus
 //! - `handover`: passes leadership to another server
 //! - the other modules: the commands themselves, by topic, each with the text of its four-letter word
 
+mod client_events;
 pub mod client_port;
 pub mod command;
 pub mod connections;
@@ -31,6 +33,7 @@ mod mntr;
 pub mod response;
 pub mod restore;
 mod server;
+mod server_events;
 mod watches;
 
 use std::io;
@@ -86,6 +89,7 @@ pub struct Admin {
     /// Set by `roo-http`.
     pub tunnel_server: OnceLock<Weak<TunnelServer>>,
     disk_forecast: DiskForecast,
+    slow_disk: parking_lot::Mutex<server_events::SlowDisk>,
     /// Apache's trace mask. Commands can set and read it, but it has no effect.
     trace_mask: AtomicI64,
 }
@@ -105,6 +109,7 @@ impl Admin {
         config: Arc<ServerConfig>,
         links: Option<Arc<PeerLinks>>,
     ) -> Self {
+        server_events::record_start(&shared, &config);
         let disconnects = &shared.clients.recent_disconnects;
         disconnects.load(
             shared.disk.as_ref(),
@@ -115,6 +120,7 @@ impl Admin {
             started: shared.clock.now(),
             links,
             disk_forecast: DiskForecast::default(),
+            slow_disk: parking_lot::Mutex::default(),
             tunnel_server: OnceLock::new(),
             disk: Arc::clone(&shared.disk),
             dir: Arc::clone(&shared.dir),
@@ -160,7 +166,8 @@ impl Admin {
 
     /// Ends a session as if it had expired, without waiting for the result. The caller must have
     /// checked the operator's permission.
-    pub fn end_session(&self, session: SessionId) {
+    pub fn end_session(&self, session: SessionId, operator: &Principal) {
+        client_events::record_kill(&self.shared, session, operator);
         // A placeholder, because no client connection waits for a reply.
         let conn = ConnId(u64::MAX);
         let event = Event::SessionEnded {

@@ -11,6 +11,7 @@
 //! - `salvage_thread`: rebuilds a damaged log together with the other servers
 
 pub(crate) mod dispatcher;
+mod ensemble_events;
 mod event_batch;
 pub(crate) mod forced_recovery;
 pub(crate) mod history_thread;

@@ -39,7 +39,7 @@ use roo_telemetry::audit::line::Outcome;
 use roo_telemetry::audit::writer::AuditThread;
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::{DiskUsageCache, SyncTimer};
-use roo_telemetry::recent_problems::RecentProblems;
+use roo_telemetry::event_log::EventLog;
 use roo_telemetry::traces::Traces;
 use roo_zab::effect::HistoryJob;
 use tokio::sync::oneshot;
@@ -69,7 +69,7 @@ use crate::storage::scrub_thread::ScrubThread;
 use crate::storage::snapshot_requests::SnapshotRequester;
 use crate::storage::snapshot_thread::{Purge, SnapshotInput, SnapshotThread};
 use crate::storage::storage_thread::Storage;
-pub use data::{CheckedData, check_data};
+pub use data::{CheckedData, check_data, purge_data};
 use data::{StoredData, open_dir};
 use logins::logins;
 use new_replica::replica;
@@ -136,7 +136,7 @@ impl BoundServer {
         &self.config
     }
 
-    /// Starts the server. When this returns, it accepts clients. `problems` has the recent warnings
+    /// Starts the server. When this returns, it accepts clients. `events` has the recent warnings
     /// and errors, which the caller's logger collects for operators.
     ///
     /// Calls `before_clients` when everything else is running, and returns its result. The client
@@ -146,7 +146,7 @@ impl BoundServer {
     /// When a file or port is unavailable, or the data is damaged.
     pub fn start<T>(
         self,
-        problems: Arc<RecentProblems>,
+        events: Arc<EventLog>,
         before_clients: impl FnOnce(&RunningServer) -> T,
     ) -> Result<(RunningServer, T), StartError> {
         let mut dir = open_dir(&self.config, self.disk.as_ref())?;
@@ -154,7 +154,7 @@ impl BoundServer {
         let clock = Clock::new();
         let audit = AuditThread::start(&self.config, clock)?;
         let log = audit.as_ref().map(|audit| Arc::clone(&audit.log));
-        let started = self.load(dir, clock, log, problems);
+        let started = self.load(dir, clock, log, events);
         let mut started = started.and_then(|(server, io_threads)| {
             let mut server = RunningServer {
                 _locks: locks,
@@ -184,7 +184,7 @@ impl BoundServer {
         dir: DataDir,
         clock: Clock,
         audit_log: Option<Arc<AuditLog>>,
-        problems: Arc<RecentProblems>,
+        events: Arc<EventLog>,
     ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (mut config, disk) = (self.config, self.disk);
         let StoredData {
@@ -240,7 +240,7 @@ impl BoundServer {
             audit_log,
             backup,
             traces,
-            problems,
+            events,
             console: OnceLock::new(),
         });
         let starter = Starter {

@@ -5,6 +5,7 @@
 //! - [`clients`][]: all connections, with their [`tenants`], `throttle`, `large_writes` and
 //!   [`recent_disconnects`]
 //! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]; `event_filter`: who sees an event
+//! - `removals`: ended sessions and recursive deletes, on their way to the event log
 //! - `session_secrets`: what session passwords are derived from
 //! - [`local`][]: connections inside the process
 //! - [`peer_table`][]: what is known about the other servers
@@ -24,6 +25,7 @@ pub(crate) mod large_writes;
 pub mod local;
 pub mod peer_table;
 pub mod recent_disconnects;
+pub(crate) mod removals;
 pub mod sampler;
 pub(crate) mod scrub_state;
 pub(crate) mod session_secrets;
@@ -56,7 +58,7 @@ use roo_store::salvage;
 use roo_telemetry::audit::{Audit, AuditLog};
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::{DiskUsageCache, SyncTimer};
-use roo_telemetry::recent_problems::RecentProblems;
+use roo_telemetry::event_log::EventLog;
 use roo_telemetry::traces::Traces;
 use roo_zab::PeerKind;
 
@@ -106,8 +108,8 @@ pub struct Shared {
     pub backup: Option<Arc<BackupState>>,
     /// Traces of requests; `None` if no collector is configured.
     pub(crate) traces: Option<Arc<Traces>>,
-    /// The recent warnings and errors in the server's log, for operators.
-    pub problems: Arc<RecentProblems>,
+    /// The recent events, warnings and errors, for operators.
+    pub events: Arc<EventLog>,
     /// The web console, once `roo-http` has attached one.
     pub console: OnceLock<Weak<dyn ConsoleHooks>>,
 }
@@ -119,6 +121,21 @@ pub trait ConsoleHooks: Send + Sync {
 
     /// The response to a query from another server's console; empty if there is none.
     fn respond(&self, query: &[u8]) -> Vec<u8>;
+
+    /// Starts a command in the background.
+    ///
+    /// # Errors
+    /// With a message for the operator, if too many are waiting.
+    fn run_command(self: Arc<Self>, command: ConsoleCommand) -> Result<(), String>;
+}
+
+/// An authorised admin command that needs the console's view of the ensemble.
+pub struct ConsoleCommand {
+    pub name: String,
+    pub arguments: BTreeMap<String, String>,
+    pub caller: local::Origin,
+    /// Sends the response as JSON, or an error for the operator.
+    pub reply: Box<dyn FnOnce(Result<String, String>) + Send>,
 }
 
 impl Shared {

@@ -4,13 +4,13 @@
 //! - [`stats`][]: sums, histograms, and the statistics of a connection
 //! - [`counters`][]: everything that the whole server counts and measures
 //! - [`disk_monitor`][]: notices a stalled disk
-//! - [`recent_problems`][]: the latest warnings and errors
+//! - [`event_log`][]: the latest events, warnings and errors
 //! - [`audit`][]: the audit log
 //! - [`traces`][]: OpenTelemetry traces of writes
 
 pub mod audit;
 pub mod counters;
 pub mod disk_monitor;
-pub mod recent_problems;
+pub mod event_log;
 pub mod stats;
 pub mod traces;

@@ -80,6 +80,12 @@ impl<'p> RecursiveDelete<'p> {
         }
     }
 
+    /// The last transaction of the recursive delete.
+    #[must_use]
+    pub const fn last(&self) -> TxnHeader {
+        self.last
+    }
+
     /// The zxid just before the recursive delete began.
     #[must_use]
     pub const fn zxid_before(&self) -> Zxid {

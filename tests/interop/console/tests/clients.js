@@ -13,6 +13,8 @@ export default {
     await page.locator('[aria-sort]', { hasText: 'Watches' }).waitFor();
     const watches = await rows.locator('[data-label=Watches]').allInnerTexts();
     assert.deepEqual(watches, [...watches].sort().reverse());
+    await page.getByPlaceholder('Filter by name').fill('host-1');
+    await page.getByRole('heading', { name: '1 client matches' }).waitFor();
     await rows.filter({ hasText: 'host-1' }).getByRole('link').click();
     await page.getByRole('heading', { name: '1 client matches' }).waitFor();
     await page

@@ -8,7 +8,7 @@ export default {
   async 'a lost server'({ page, open, ask }) {
     await open('');
     ask('kill another server');
-    await page.getByRole('heading', { name: "Degraded: can't tolerate another failure." }).waitFor();
+    await page.getByRole('heading', { name: /Degraded: no response from server .; can't tolerate another failure/ }).waitFor();
     const rows = page.locator('.servers tbody tr');
     const lost = rows.filter({ hasText: 'Unreachable' });
     await lost.waitFor();

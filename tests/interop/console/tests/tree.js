@@ -112,10 +112,12 @@ export default {
   },
 
   async 'systems have names, and protobuf has fields'({ page, open }) {
-    await open('#/locks');
+    await open('#/systems');
     const hdfs = page.locator('.locks > li', { hasText: 'HDFS' });
     await hdfs.getByText('Active NameNode nn1 (n-1:8020)').waitFor();
+    await open('#/locks');
     await page.locator('.locks > li', { hasText: 'Read-write lock' }).getByText('Reading report').waitFor();
+    assert.equal(await hdfs.count(), 0);
     await open('#/tree/hadoop-ha/prod/ActiveStandbyElectorLock');
     await page.locator('article').getByText('HDFS · Active NameNode nn1').waitFor();
     await page.locator('.data', { hasText: '3: "n-1" 4: 8020' }).waitFor();

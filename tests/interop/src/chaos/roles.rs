@@ -70,13 +70,13 @@ fn logged<'a>(servers: impl Iterator<Item = (usize, &'a Member)>) -> Option<Role
 /// The epoch in which a server currently serves, and whether it leads.
 fn role_of(log: &str) -> Option<(u64, bool)> {
     let assert_fails = |line: &&str| {
-        ["this server leads", "this server follows", "no leader:"]
+        ["elected leader for", "ms without a leader", "no leader:"]
             .iter()
             .any(|words| line.contains(words))
     };
     let line = log.lines().rfind(assert_fails)?;
-    let epoch = line.split("epoch=").nth(1)?.split(' ').next()?;
-    Some((epoch.trim().parse().ok()?, line.contains("leads")))
+    let epoch = line.split("epoch ").nth(1)?.split(' ').next()?;
+    Some((epoch.trim().parse().ok()?, line.contains("elected")))
 }
 
 /// The roles that the servers report, since the logs of Apache's don't tell the epoch. Only the
@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn only_changes_of_the_role_count() {
-        let follows = "INFO this server follows leader=2 epoch=7 observer=false\n";
+        let follows = "INFO following server 2 in epoch 7 after 9 ms without a leader\n";
         let warning = "WARN no leader for 3 s although 2 of 3 voting servers are reachable\n";
-        let looks = "WARN no leader: rejecting clients until there is one\n";
+        let looks = "WARN no leader: server 2 stopped answering\n";
         assert_eq!(role_of(&[follows, warning].concat()), Some((7, false)));
         assert_eq!(role_of(&[follows, looks].concat()), None);
     }

@@ -3,9 +3,11 @@
 //! Every automatic reaction that Apache ZooKeeper lacks needs a scenario with the harmless situation
 //! that looks like its trigger.
 
+mod automation;
 mod clients;
 mod directories;
 mod failures;
+mod incidents;
 mod members;
 mod operator;
 mod overload;
@@ -22,12 +24,13 @@ pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 7] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 8] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
     ("Data directories", directories::SCENARIOS),
     ("Restores", restores::SCENARIOS),
     ("New and lost servers", members::SCENARIOS),
+    ("Probes, watches and explanations", automation::SCENARIOS),
     ("Demanding clients", clients::SCENARIOS),
     (
         "Clients that overload a server with 256 MB",

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use roo_config::LogFormat;
 use roo_shell::terminal;
-use roo_status::responses::Problem;
-use roo_telemetry::recent_problems::RecentProblems;
+use roo_status::events::{self, Kind};
+use roo_telemetry::event_log::{self, EventLog};
 use serde_json::{Map, Value, json};
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
@@ -40,6 +40,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// The background writer for stderr. It's unset before `start`, or if its thread couldn't be
 /// spawned.
 static STDERR: OnceLock<Arc<Writer>> = OnceLock::new();
+
+static EVENTS: OnceLock<Arc<EventLog>> = OnceLock::new();
 
 /// Changes the level of a running log.
 pub(super) struct LogLevel(reload::Handle<EnvFilter, Registry>);
@@ -65,18 +67,22 @@ fn filter(level: &str) -> Result<EnvFilter, ParseError> {
 }
 
 /// Starts logging.
-pub(super) fn start(format: LogFormat, level: &str, problems: Arc<RecentProblems>) -> LogLevel {
+pub(super) fn start(format: LogFormat, level: &str, events: Arc<EventLog>) -> LogLevel {
     let filter = filter(level);
+    EVENTS.get_or_init(|| Arc::clone(&events));
     let inner = Arc::new(Inner {
         format,
         colors: format == LogFormat::Text && io::stderr().is_terminal(),
         rate_limits: Mutex::default(),
-        problems,
+        events,
     });
     let reporter = Arc::clone(&inner);
     if let Ok(writer) = Writer::start(io::stderr(), move |count| reporter.report_dropped(count)) {
         STDERR.get_or_init(|| writer);
-        roo_base::fatal::before_exit(flush);
+        roo_base::fatal::before_exit(|| {
+            save_events();
+            flush();
+        });
     }
     let filter_error = filter.as_ref().err().map(ToString::to_string);
     let filter = filter.unwrap_or_else(|_| EnvFilter::new("info"));
@@ -106,6 +112,19 @@ pub(super) fn flush() {
     }
 }
 
+/// Saves why the process ends, unless the disk hangs.
+fn save_events() {
+    const TIMEOUT: Duration = Duration::from_millis(200);
+    let (sender, finished) = std::sync::mpsc::channel::<()>();
+    let save = move || {
+        EVENTS.get().inspect(|it| it.save());
+        drop(sender);
+    };
+    if thread::Builder::new().spawn(save).is_ok() {
+        let _ = finished.recv_timeout(TIMEOUT);
+    }
+}
+
 fn write(text: String) {
     match STDERR.get() {
         Some(writer) => writer.write(text),
@@ -121,7 +140,7 @@ struct Inner {
     colors: bool,
     rate_limits: Mutex<HashMap<Identifier, CallsiteLimit>>,
     /// Keeps recent warnings and errors, for `roo doctor` and the web console.
-    problems: Arc<RecentProblems>,
+    events: Arc<EventLog>,
 }
 
 /// The lines that one log statement has written in the current period.
@@ -136,12 +155,17 @@ struct CallsiteLimit {
 impl<S: Subscriber> Layer<S> for Log {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
-        if level <= Level::INFO && !self.0.admit(event) {
+        let is_recorded = event.metadata().target() == event_log::TARGET;
+        if level <= Level::INFO && !is_recorded && !self.0.admit(event) {
             return;
         }
         let mut line = Line::default();
         event.record(&mut line);
-        write(self.0.record(level, &line));
+        write(if is_recorded {
+            self.0.format(level, &line)
+        } else {
+            self.0.record(level, &line)
+        });
     }
 }
 
@@ -210,17 +234,22 @@ impl Inner {
         self.record(Level::WARN, &line)
     }
 
-    /// Formats a line. Warnings and errors are also kept for `roo doctor`.
+    /// Formats a line. Warnings and errors are also kept as events.
     fn record(&self, level: Level, line: &Line) -> String {
-        let now = jiff::Timestamp::now();
         if level <= Level::WARN {
-            self.problems.add(Problem {
-                at_ms: now.as_millisecond(),
-                level: level.to_string(),
-                text: line.text(),
-            });
+            let level = if level == Level::ERROR {
+                events::Level::Error
+            } else {
+                events::Level::Warning
+            };
+            self.events
+                .add(event_log::event(Kind::Log, level, line.text()));
         }
-        let time = format!("{now:.6}");
+        self.format(level, line)
+    }
+
+    fn format(&self, level: Level, line: &Line) -> String {
+        let time = format!("{:.6}", jiff::Timestamp::now());
         let mut text = match self.format {
             LogFormat::Text => line.to_text(&time, level, self.colors),
             LogFormat::Json => line.to_json(&time, level),

@@ -170,7 +170,7 @@ fn operators_see_a_repair_from_its_beginning_to_its_end() {
     // The others serve, but server 2 can't save what it gets.
     fs::write(&stall, "").unwrap();
     let _third = three.start(3);
-    let output = three.await_status("Degraded: can't tolerate another failure.");
+    let output = three.await_status("; can't tolerate another failure.");
     let kept = "its old files are in version-2.damaged-";
     output.assert_all(
         6,
@@ -342,7 +342,7 @@ fn a_running_server_goes_on_without_the_missing_one_which_later_reports_the_loss
     three.await_status("the ensemble waits for server 1");
 
     recover(&home, ACCEPT).assert_all(0, &["Server 3 is the leader"]);
-    let output = three.await_status("Degraded: can't tolerate another failure.");
+    let output = three.await_status("; can't tolerate another failure.");
     output.assert_all(
         6,
         &["server 2 was forced to continue with its remaining data"],

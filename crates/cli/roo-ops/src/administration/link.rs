@@ -63,6 +63,40 @@ impl ServerLink {
         Ok(Self { server, client })
     }
 
+    /// Sends a command that any server can answer for the ensemble. If one refuses, tries the other given ones,
+    /// because the admin token only works on this machine.
+    pub(crate) async fn ask_any<T: DeserializeOwned>(
+        connect: &ConnectArguments,
+        command: &str,
+        arguments: &[(&str, &str)],
+    ) -> Result<T, Failure> {
+        let client = connect.connect().await?;
+        if !client.chroot().is_empty() {
+            return Err(Failure::usage(format!(
+                "`roo {command}` takes full paths: move {} from the server's address to the start of the path",
+                client.chroot()
+            )));
+        }
+        let address = client.server().map(|it| it.to_string()).unwrap_or_default();
+        let mut link = Self {
+            server: NamedServer::from_address(address),
+            client,
+        };
+        for server in servers::from_options(connect)? {
+            if log_in_with_token(&link.client).await.is_ok()
+                && link.why_refused(command).await.is_none()
+            {
+                break;
+            }
+            if let Ok(next) = Self::open(connect, server).await {
+                std::mem::replace(&mut link, next).close().await;
+            }
+        }
+        let response = link.send_command(command, arguments).await;
+        link.close().await;
+        response
+    }
+
     /// Sends a command, and returns its answer.
     pub(crate) async fn send_command<T: DeserializeOwned>(
         &self,

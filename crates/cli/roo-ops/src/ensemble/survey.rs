@@ -43,7 +43,7 @@ pub(super) async fn query_local_ensemble(
         }
         report
     });
-    let reports = refresh_leader_report(join_all(reports).await, &four_letter).await;
+    let reports = refresh_reports(join_all(reports).await, &four_letter).await;
     check(reports, ProbeScope::All)
 }
 
@@ -86,25 +86,34 @@ pub(crate) async fn query_ensemble(connect: &ConnectArguments) -> Result<Ensembl
         Some(ensemble) => add_member_reports(reports, ensemble, &four_letter).await,
         None => reports,
     };
-    let reports = refresh_leader_report(reports, &four_letter).await;
+    let reports = refresh_reports(reports, &four_letter).await;
     Ok(check(reports, ProbeScope::Discovered(ensemble)))
 }
 
-/// Queries the leader again if another server hasn't answered. While that query timed out, the
-/// leader has had time to notice whether the server is frozen.
-async fn refresh_leader_report(
+/// Queries the responsive servers again if another one hasn't answered. While that query timed out, the
+/// leader has had time to notice whether the server is frozen. The others would seem to lag behind it.
+async fn refresh_reports(
     mut reports: Vec<ServerReport>,
     four_letter: &FourLetterClient,
 ) -> Vec<ServerReport> {
-    let is_unresponsive = |it: &ServerReport| it.result.is_err() && !it.is_stopped();
-    if reports.iter().any(is_unresponsive)
-        && let Some(leader) = reports
-            .iter_mut()
-            .find(|it| it.role() == Some(Role::Leader))
-        && let Some(address) = &leader.address
-        && let Ok(current) = four_letter.probe(address).await
+    let refresh = async |report: &mut ServerReport| {
+        if let Some(address) = &report.address
+            && let Ok(current) = four_letter.probe(address).await
+        {
+            report.result = Ok(current);
+        }
+    };
+    if reports
+        .iter()
+        .any(|it| it.result.is_err() && !it.is_stopped())
     {
-        leader.result = Ok(current);
+        join_all(
+            reports
+                .iter_mut()
+                .filter(|it| it.result.is_ok())
+                .map(refresh),
+        )
+        .await;
     }
     reports
 }

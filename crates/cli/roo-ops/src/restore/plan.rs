@@ -18,9 +18,6 @@ use crate::files::text::{self, data_preview};
 /// for sequential node names.
 const SEQUENCE_STEPS_MAX: u32 = 1_000_000;
 
-/// The name of the dummy child that is created and deleted to raise its parent's sequence counter.
-const COUNTER_CHILD: &str = "roo-restore-counter";
-
 /// What may be overwritten.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
@@ -126,7 +123,7 @@ impl Plan {
     }
 
     fn advance_sequence(&mut self, path: &str, count: u32) {
-        let child = COUNTER_CHILD.to_owned();
+        let child = roo_client::subtree::COUNTER_CHILD.to_owned();
         self.push_change(path, Change::AdvanceSequence { child, count });
     }
 

@@ -141,10 +141,10 @@ pub(super) const RULES: &[(Rule, Check)] = &[
         Rule::ConfiguredServers,
         Check::Ensemble(consistency::outdated_lists),
     ),
+    (Rule::SlowSyncs, Check::Server(slow_syncs)),
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),
     (Rule::Memory, Check::Server(memory)),
-    (Rule::SlowSyncs, Check::Server(slow_syncs)),
     (Rule::Certificate, Check::Server(client_certificate)),
     (Rule::Certificate, Check::Server(peer_certificate)),
     (Rule::Backup, Check::Server(backup)),
@@ -229,17 +229,13 @@ fn snapshot_disk(server: &Server<'_>) -> Option<Finding> {
     disk_space(server, "snapshot", disk)
 }
 
-fn disk_space(
-    Server { name, status, .. }: &Server<'_>,
-    files: &str,
-    disk: Disk,
-) -> Option<Finding> {
+fn disk_space(server: &Server<'_>, files: &str, disk: Disk) -> Option<Finding> {
     let percent = disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1);
     let is_error = disk.free_bytes < DISK_ERROR_BYTES;
-    if status.is_disk_full || !(is_error || percent < DISK_WARNING_PERCENT) {
+    if availability::disk_full(server).is_some() || !(is_error || percent < DISK_WARNING_PERCENT) {
         return None;
     }
-    let free = size(disk.free_bytes);
+    let (name, free) = (server.name, size(disk.free_bytes));
     Some(finding(
         Severity::error_if(is_error),
         format!("server {name}: the {files} disk has {percent} % free ({free})"),
@@ -262,10 +258,25 @@ fn memory(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     ))
 }
 
-fn slow_syncs(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
-    let ms = status.syncs?.p99_ms.filter(|ms| *ms > SLOW_SYNC_MS)?;
-    Some(warning(
-        format!("server {name}: the slowest 1 % of disk syncs take {ms} ms or more"),
+fn slow_syncs(
+    Server {
+        name,
+        status,
+        report,
+        ..
+    }: &Server<'_>,
+) -> Option<Finding> {
+    let ms = status
+        .syncs?
+        .p99_ms
+        .filter(|ms| *ms > SLOW_SYNC_MS && !report.is_stalled())?;
+    let problem = match status.slow_sync_ms {
+        Some(ms) => format!("server {name}: disk syncs take {ms} ms"),
+        None => format!("server {name}: the slowest 1 % of disk syncs take {ms} ms or more"),
+    };
+    Some(finding(
+        Severity::error_if(status.slow_sync_ms.is_some()),
+        problem,
         "every write waits for a sync on a majority of the servers",
         "put dataLogDir on a fast disk that nothing else uses",
     ))
@@ -339,7 +350,9 @@ fn logged_errors(server: &Server<'_>) -> Option<Finding> {
         .map(|line| line.text.as_str())
         .filter(|line| !damage::is_quoted(server.status, line))
         .collect();
-    let latest = errors.rchunks(QUOTED_LINES).next()?.join("; ");
+    let mut distinct = errors.clone();
+    distinct.dedup();
+    let latest = distinct.rchunks(QUOTED_LINES).next()?.join("; ");
     let (name, errors) = (server.name, count(errors.len(), "error"));
     Some(warning(
         format!("server {name} has logged {errors} in the last hour; the latest: {latest}"),

@@ -1,8 +1,10 @@
 //! Formats the one-line summary of an ensemble's health for `roo status` and the web console.
 
+use std::collections::BTreeSet;
+
 use roo_units::{count, server_list};
 
-use super::{EnsembleHealth, ServerReport, Verdict};
+use super::{EnsembleHealth, Rule, ServerReport, Severity, Verdict, server_names};
 use crate::probe::{election_blocker, has_no_data, is_first_start, is_recovering_voter};
 use crate::status::Role;
 
@@ -16,8 +18,12 @@ pub fn verdict(status: &EnsembleHealth) -> String {
         Verdict::Healthy => "Healthy",
         Verdict::Degraded => "Degraded",
     };
+    let problem = main_problem(status);
     if status.is_standalone() {
-        return format!("{state}: standalone server, no fault tolerance.");
+        return match problem {
+            Some(problem) => format!("{state}: {problem}."),
+            None => format!("{state}: standalone server, no fault tolerance."),
+        };
     }
     let tolerance = match status.tolerated_failures {
         Some(0) if status.in_sync == Some(status.voters) => "can't tolerate any failure".to_owned(),
@@ -35,7 +41,71 @@ pub fn verdict(status: &EnsembleHealth) -> String {
         }
         (None, _) => "The leader isn't reachable from here.".to_owned(),
     };
-    format!("{state}: {tolerance}. {details}")
+    match problem {
+        Some(problem) => format!("{state}: {problem}; {tolerance}. {details}"),
+        None => format!("{state}: {tolerance}. {details}"),
+    }
+}
+
+/// The first error in a few words, or else the voters that aren't in sync.
+fn main_problem(status: &EnsembleHealth) -> Option<String> {
+    let errors = || {
+        status
+            .findings
+            .iter()
+            .filter(|it| it.severity == Severity::Error)
+    };
+    let Some(rule) = errors().find_map(|it| it.rule) else {
+        let synced = status.synced()?;
+        let behind = status
+            .ensemble
+            .as_ref()?
+            .voters()
+            .find(|id| !synced.contains(id))?;
+        return Some(format!("server {} isn't in sync", behind.0));
+    };
+    let names = BTreeSet::from_iter(
+        errors()
+            .filter(|it| it.rule == Some(rule))
+            .filter_map(|it| it.server.as_deref()),
+    );
+    let servers = match names.len() {
+        0 => "some servers".to_owned(),
+        _ => server_names(names),
+    };
+    Some(format!("{} {servers}", title(rule)))
+}
+
+/// The words in front of the affected servers.
+const fn title(rule: Rule) -> &'static str {
+    match rule {
+        Rule::Unreachable | Rule::UnknownAddress | Rule::NoDetails => "no response from",
+        Rule::WaitingForVoters | Rule::NotServing => "no leader for",
+        Rule::DiskFull => "full disk on",
+        Rule::DiskSpace => "low disk space on",
+        Rule::StalledDisk => "stalled disk on",
+        Rule::SlowSyncs => "slow disk on",
+        Rule::FailingDisk => "failing disk on",
+        Rule::Memory => "low memory on",
+        Rule::OpenFiles => "too many open files on",
+        Rule::PeerRefused | Rule::PeerUnreachable => "failed peer connections on",
+        Rule::Recovering | Rule::RecentDamage | Rule::ForcedRecovery => "damaged data on",
+        Rule::LostCommits => "lost writes on",
+        Rule::RivalLeader | Rule::SplitEnsemble => "a second ensemble beside",
+        Rule::OtherHistory | Rule::NewTimeline | Rule::DigestMismatch => "different data on",
+        Rule::Certificate => "expiring certificate on",
+        Rule::Backup => "failing backup on",
+        Rule::Clocks => "wrong clock on",
+        Rule::LoggedErrors => "errors on",
+        Rule::NotMember
+        | Rule::ApacheMembers
+        | Rule::WrongId
+        | Rule::ConfiguredServers
+        | Rule::Versions
+        | Rule::Settings
+        | Rule::Exposure
+        | Rule::SessionPasswords => "wrong configuration on",
+    }
 }
 
 /// Formats a phrase such as `1 of 3 voters is` or `2 of 3 voters are`.

@@ -11,6 +11,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{Effect, Role};
+use crate::effect::{Handover, TransferReason};
 use crate::message::{Message, PeerKind, RecoveryStatus};
 use crate::server::Server;
 use crate::sync_time::ELECTION_SYNCS;
@@ -53,6 +54,7 @@ impl LearnerLink {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     to: ServerId,
+    reason: TransferReason,
     /// The round of pings that the target must answer.
     round: u64,
     /// The zxid that the target must acknowledge.
@@ -66,6 +68,7 @@ impl Leader {
     pub(crate) fn on_transfer(
         &mut self,
         to: ServerId,
+        reason: TransferReason,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) {
@@ -79,6 +82,7 @@ impl Leader {
         self.ping_now(server, effects);
         self.transfer = Some(Transfer {
             to,
+            reason,
             round: self.ping_round,
             zxid: server.log.last(),
             deadline: server.in_ms(timeout_ms),
@@ -130,6 +134,11 @@ impl Leader {
         }
         self.stage = LeaderStage::Retiring { successor: leader };
         self.deadline = server.in_ms(RETIRE_MS);
+        server.last_handover = Some(Handover {
+            epoch: self.epoch,
+            to: leader,
+            reason: transfer.reason,
+        });
         server.announce_role(Role::Looking, effects);
     }
 
@@ -266,6 +275,11 @@ impl Leader {
         for learner in self.learners.values_mut().filter(|it| it.peer == to) {
             learner.stable_since = server.now;
         }
-        self.on_transfer(to, server, effects);
+        let reason = if is_too_slow {
+            TransferReason::SlowDisk
+        } else {
+            TransferReason::Priority
+        };
+        self.on_transfer(to, reason, server, effects);
     }
 }

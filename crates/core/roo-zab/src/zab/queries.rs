@@ -41,6 +41,12 @@ impl Zab {
         }
     }
 
+    /// When and why this server last passed on the leadership.
+    #[must_use]
+    pub const fn last_handover(&self) -> Option<crate::effect::Handover> {
+        self.server.last_handover
+    }
+
     /// Whether this server leads, and no learner runs Apache ZooKeeper.
     #[must_use]
     pub fn has_only_rookeeper_learners(&self) -> bool {

@@ -211,7 +211,7 @@ impl Console {
         differ
             .comparison
             .differences
-            .sort_by(|a, b| a.path.cmp(&b.path));
+            .sort_by_cached_key(|it| super::order::path_key(&it.path));
         Ok(differ.comparison)
     }
 

@@ -3,6 +3,7 @@
 //! Nodes are changed through a client session with the user's identities, so ACLs, quotas and the
 //! audit log apply as they do to any other client.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -10,8 +11,9 @@ use roo_client::subtree::{self, Atomicity, Change};
 use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision, Version};
 use roo_proto::acl::{Acl, Id, PERM_ADMIN, PERM_READ};
 use roo_proto::ids::{ServerId, SessionId};
-use roo_server::access::{Location, Port, Principal};
+use roo_server::access::Principal;
 use roo_server::admin::command::{AuthorizeError, Command, SESSION_KILL, SNAPSHOT_BEGIN};
+use roo_server::shared::local::Origin;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
 use roo_state::snapshot::SavedNode;
@@ -321,14 +323,11 @@ impl Console {
     /// Handles an undo request that another server has forwarded on behalf of its user.
     pub(super) fn handle_forwarded_undo(&self, request: UndoRequest) -> Result<(), String> {
         let ids = request.ids.into_iter();
-        let principal = Principal {
-            port: Port::Admin,
+        let principal = super::commands::principal_of(Origin {
             address: request.address,
-            location: Location::Remote,
-            has_token: false,
             is_secure: request.is_secure,
             ids: ids.map(|(scheme, id)| Id { scheme, id }).collect(),
-        };
+        });
         let undone = Handle::current().block_on(self.undo(&principal, request.id));
         undone.map_err(|error| error.to_string())
     }
@@ -361,7 +360,12 @@ impl Console {
             subtree::write(&client, &creations, Atomicity::split(usize::MAX), |_| {}).await;
         let total = creations.len();
         match written {
-            Ok(()) => Ok(total),
+            Ok(()) => {
+                let advances = self.plan_sequences(&creations);
+                let written =
+                    subtree::write(&client, &advances, Atomicity::split(usize::MAX), |_| {}).await;
+                written.map(|()| total).map_err(|it| ConsoleError::Failed(format!("The nodes were restored, but new sequential nodes may collide with them: {}.", it.error.reason())))
+            }
             Err(partial) if partial.done == 0 => Err(partial.error.into()),
             Err(partial) => Err(ConsoleError::Failed(format!(
                 "Only {} of {total} nodes were restored: {}.",
@@ -369,6 +373,33 @@ impl Console {
                 partial.error.reason()
             ))),
         }
+    }
+
+    /// Raises the counters of parents, so that new sequential nodes come after the restored ones.
+    fn plan_sequences(&self, restored: &[(String, Change)]) -> Vec<(String, Change)> {
+        const DIGITS: usize = 10;
+        // Each step is a create and a delete. Larger numbers are mostly timestamps.
+        let mut steps_left: u32 = 1_000_000;
+        let mut highest = BTreeMap::new();
+        for (path, _) in restored {
+            let digits = path.get(path.len().saturating_sub(DIGITS)..);
+            if let Some(number) = digits
+                .and_then(|it| it.parse::<u32>().ok())
+                .filter(|it| *it < steps_left)
+            {
+                let entry = highest.entry(parent(path)).or_default();
+                *entry = number.max(*entry);
+            }
+        }
+        let advances = highest.into_iter().filter_map(|(path, number)| {
+            let state = self.shared.state.read();
+            let next = subtree::next_sequence(&state.tree.stat(state.tree.find(path)?));
+            let count = u32::try_from(i64::from(number) - next).ok()? + 1;
+            steps_left = steps_left.checked_sub(count)?;
+            let child = subtree::COUNTER_CHILD.to_owned();
+            Some((path.to_owned(), Change::AdvanceSequence { child, count }))
+        });
+        advances.collect()
     }
 
     pub(super) fn require_parent(&self, path: &str) -> Result<(), ConsoleError> {
@@ -460,7 +491,7 @@ impl Console {
             return Err(ConsoleError::NoSession);
         }
         self.authorize_and_audit(principal, &SESSION_KILL, &format!(" session={session}"))?;
-        self.admin.end_session(session);
+        self.admin.end_session(session, principal);
         Ok(())
     }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Search {
     pub after: Option<i64>,
     /// A substring to look for in the session id, the address or the user name.
     pub filter: String,
+    /// Sessions that match whatever the filter is.
+    pub sessions: Vec<i64>,
 }
 
 /// One server's page of matching clients, sorted by session id.
@@ -106,6 +108,7 @@ impl Console {
         let user_of = |it: &ConnectionInfo| user(&it.details(&self.shared)?.ids);
         let is_wanted = |it: &ConnectionInfo| {
             filter.is_empty()
+                || search.sessions.contains(&it.session.0)
                 || it.session.to_string().contains(&filter)
                 || it.address.to_string().contains(&filter)
                 || user_of(it).is_some_and(|user| user.to_lowercase().contains(&filter))

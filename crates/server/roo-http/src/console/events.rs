@@ -1,46 +1,11 @@
-//! The console's event log: the warnings, errors and role changes of all servers, merged by time.
+//! The events of all servers, merged by time, for the console and `roo events`.
 
-use roo_base::limits;
-use serde::{Deserialize, Serialize};
+use roo_server::access::{Principal, Right};
+use roo_status::events::{Event, Filter, Timeline};
 
 use super::Console;
 use super::diagnoses::HIDDEN_KEY;
 use super::peer_query::PeerQuery;
-
-/// The maximum number of events in the merged list.
-const MAX_EVENTS: usize = 500;
-
-/// An event's text is truncated to this many bytes.
-const MAX_TEXT_BYTES: usize = 1_000;
-
-/// Something that has happened to a server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Event {
-    /// In ms since 1970.
-    pub at: i64,
-    /// The id of the server that recorded the event. It's only set when the lists are merged.
-    #[serde(default)]
-    pub server: Option<i64>,
-    #[serde(default)]
-    pub level: Level,
-    pub text: String,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Level {
-    Warning,
-    Error,
-    #[default]
-    #[serde(other)]
-    Info,
-}
-
-#[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Events {
-    /// Newest first.
-    pub events: Vec<Event>,
-}
 
 /// Removes the key's name from a warning about an unknown configuration key, because the name may
 /// be a password that ended up on a line of its own.
@@ -53,43 +18,69 @@ fn redact_unknown_key(mut text: String) -> String {
 }
 
 impl Console {
-    /// The latest events of this server, oldest first.
-    #[must_use]
-    pub(crate) fn events(&self) -> Vec<Event> {
-        let problems = self.shared.problems.all().into_iter();
-        let problems = problems.map(|problem| Event {
-            at: problem.at_ms,
-            server: None,
-            level: match problem.level.as_str() {
-                "ERROR" => Level::Error,
-                _ => Level::Warning,
-            },
-            text: redact_unknown_key(problem.text),
+    /// The events of this server.
+    pub(crate) fn local_events(&self, filter: &Filter) -> Timeline {
+        let server = self.config.ensemble.as_ref().map(|member| member.me.0);
+        let events = self.shared.events.find(|it| filter.matches(it)).into_iter();
+        let events = events.map(|it| Event {
+            server,
+            text: redact_unknown_key(it.text),
+            ..it
         });
-        let mut all: Vec<Event> = problems.chain(self.recorder.events()).collect();
-        all.sort_by_key(|event| event.at);
-        let surplus = all.len().saturating_sub(limits::RECENT_PROBLEMS);
-        all.drain(..surplus);
-        for event in &mut all {
-            let end = event.text.floor_char_boundary(MAX_TEXT_BYTES);
-            event.text.truncate(end);
+        Timeline {
+            events: events.collect(),
+            ..Timeline::default()
+        }
+        .normalised()
+    }
+
+    /// The events of all servers that respond, with paths.
+    pub(super) async fn events(&self, filter: Filter) -> Timeline {
+        let own = self.local_events(&filter);
+        let others = self
+            .query_peers(&PeerQuery::Events(filter))
+            .await
+            .into_iter();
+        merge(
+            others
+                .map(|(id, part)| {
+                    part.unwrap_or_else(|| Timeline {
+                        missing: vec![id.0],
+                        ..Timeline::default()
+                    })
+                })
+                .chain([own]),
+        )
+    }
+
+    /// The latest events for the console, newest first, including the last known ones of unreachable servers.
+    /// Only a user who may read every node sees paths.
+    pub(crate) async fn latest_events(&self, principal: &Principal) -> Timeline {
+        const MAX_EVENTS: usize = 500;
+        let filter = Filter::default();
+        let parts = self
+            .gather_from_ensemble(self.local_events(&filter), &PeerQuery::Events(filter))
+            .await;
+        let mut all = merge(parts.into_iter().map(|(_, part)| part));
+        all.events.reverse();
+        all.events.truncate(MAX_EVENTS);
+        if all.events.iter().any(|it| !it.paths.is_empty())
+            && self.admin.check_command(principal, Right::SeeAll).is_err()
+        {
+            all.events.iter_mut().for_each(|it| it.paths.clear());
         }
         all
     }
+}
 
-    /// The latest events of all servers.
-    pub(crate) async fn all_events(&self) -> Events {
-        let all = self
-            .gather_from_ensemble(self.events(), &PeerQuery::Events)
-            .await
-            .into_iter();
-        let mut events: Vec<Event> = all
-            .flat_map(|(server, events)| events.into_iter().map(move |it| Event { server, ..it }))
-            .collect();
-        events.sort_by_key(|event| std::cmp::Reverse(event.at));
-        events.truncate(MAX_EVENTS);
-        Events { events }
+fn merge(parts: impl Iterator<Item = Timeline>) -> Timeline {
+    let mut all = Timeline::default();
+    for part in parts {
+        all.events.extend(part.events);
+        all.missing.extend(part.missing);
+        all.truncated_at = all.truncated_at.max(part.truncated_at);
     }
+    all.normalised()
 }
 
 #[cfg(test)]

@@ -145,7 +145,7 @@ impl Console {
     }
 
     /// The clients that are currently flooding the ensemble. Each call also keeps request sampling
-    /// active on all servers.
+    /// dense on all servers.
     pub(super) async fn floods(self: &Arc<Self>) -> Vec<Flood> {
         let scope = Scope {
             path: "/".into(),
@@ -256,7 +256,9 @@ impl Console {
                 row.quota = Some(Quota::from_limits(&limits, self.config.enforce_quota));
             }
         }
-        Ok(rows.into_values().collect())
+        let mut rows = Vec::from_iter(rows.into_values());
+        rows.sort_by_cached_key(|it| super::order::path_key(&it.path));
+        Ok(rows)
     }
 }
 
@@ -272,7 +274,7 @@ fn period_ms(seconds: &str) -> Result<u64, ConsoleError> {
 
 /// If a client's load counts as a flood, returns the measure that is too high and the client's
 /// share of the total.
-fn detect_flood(client: &Load, total: &Load) -> Option<(Measure, f64)> {
+pub(super) fn detect_flood(client: &Load, total: &Load) -> Option<(Measure, f64)> {
     let requests = |load: &Load| load.reads + load.writes;
     let measures = [
         (

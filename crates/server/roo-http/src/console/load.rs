@@ -1,7 +1,7 @@
 //! The load that this server's clients cause, by subtree and by session.
 //!
-//! Requests are only sampled while a console keeps polling. Each query closes the current sampling
-//! interval and starts the next. Older intervals are merged, so a few dozen cover an hour.
+//! Requests are always sampled, and more densely while a console keeps polling. Each query and a timer close
+//! the current interval. Older intervals are merged, so a few dozen cover an hour.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -13,16 +13,14 @@ use parking_lot::{Mutex, MutexGuard};
 use roo_proto::acl::{Id, PERM_READ};
 use roo_proto::ids::Time;
 use roo_proto::path;
-use roo_server::shared::sampler::{Load, Sampler, Source, source};
+use roo_server::shared::sampler::{Load, MAX_SAMPLES, Sampler, Source, source};
 use roo_state::state::State;
 use serde::{Deserialize, Serialize};
 
 use super::Console;
+use super::floods::FloodDetector;
 use super::recorder::STATE_TIMEOUT;
 use super::visibility::all_ancestors;
-
-/// The maximum number of sampled requests, both per I/O thread and per stored interval.
-const CONSOLE_LOAD_SAMPLES: usize = 512;
 
 /// The maximum number of sampled watches, and how many are visited per acquisition of a lock.
 const CONSOLE_WATCH_SAMPLES: usize = 2_048;
@@ -32,8 +30,11 @@ const CONSOLE_HOT_SPOTS: usize = 30;
 
 /// How long samples are kept, in ms.
 pub(super) const HISTORY_MS: u64 = 3_600_000;
-/// How long sampling goes on after the last query, in ms.
+/// How long dense sampling goes on after the last query, in ms.
 const LINGER_MS: u64 = 15_000;
+
+/// The length of an interval without queries, in ms.
+const MAX_INTERVAL_MS: u64 = 2_000;
 /// The minimum time over which a rate is computed, in ms. Shorter times would be too noisy.
 const MIN_INTERVAL_MS: u64 = 1_000;
 /// Load on deeper nodes is attributed to their ancestor at this depth.
@@ -172,13 +173,13 @@ impl History {
     }
 }
 
-/// Sums the load per key, and downsamples the result to at most `CONSOLE_LOAD_SAMPLES` keys.
+/// Sums the load per key, and downsamples the result to at most `MAX_SAMPLES` keys.
 fn condense(samples: impl Iterator<Item = (LoadKey, Load)>, seed: u64) -> Vec<(LoadKey, Load)> {
     let mut sums: HashMap<LoadKey, Load> = HashMap::new();
     for (key, load) in samples {
         *sums.entry(key).or_default() += load;
     }
-    let mut sampler = Sampler::new(CONSOLE_LOAD_SAMPLES, seed);
+    let mut sampler = Sampler::new(MAX_SAMPLES, seed);
     for (key, load) in sums {
         sampler.offer(load, |_| key);
     }
@@ -193,21 +194,23 @@ pub(crate) struct LoadRecorder(Mutex<Records>);
 
 #[derive(Debug, Default)]
 struct Records {
-    /// The time and zxid at which the I/O threads' samples begin; `None` while they take none.
+    /// The time and zxid at which the I/O threads' samples begin.
     sampling_since: Option<(Time, i64)>,
+    precise_until: Time,
+    floods: FloodDetector,
     history: History,
     watches: Vec<(LoadKey, Load)>,
     watches_valid_until: Time,
 }
 
 impl Console {
-    /// Reports the load of this server's clients, and starts or continues to sample it.
+    /// Reports the load of this server's clients, and samples it densely for a while.
     /// Returns `None` if a thread of the server seems to hang.
     pub(crate) fn local_load(&self, scope: &Scope) -> Option<LoadReport> {
         let mut records = self.load.0.try_lock_for(LOCK_TIMEOUT)?;
         let now = self.shared.clock.now();
-        let zxid = self.shared.state.read_within(LOCK_TIMEOUT)?.last_zxid().0;
-        self.end_interval(&mut records, now, Some(zxid), LOCK_TIMEOUT)?;
+        records.precise_until = Time(now.0 + LINGER_MS);
+        self.end_interval(&mut records, now, LOCK_TIMEOUT)?;
         if scope.with_watches && records.watches_valid_until <= now {
             self.sample_watches(&mut records, now)?;
         }
@@ -242,8 +245,8 @@ impl Console {
         (!has_timed_out.get()).then_some(report)
     }
 
-    /// Stops sampling if no console has polled for `LINGER_MS`, and drops expired intervals.
-    pub(super) fn expire_load(&self) {
+    /// Closes the current interval when it's due, and drops expired ones.
+    pub(super) fn record_load(&self) {
         // This runs on the server's periodic tick, which must not block while a query holds the
         // lock.
         let Some(mut records) = self.load.0.try_lock() else {
@@ -251,37 +254,33 @@ impl Console {
         };
         let now = self.shared.clock.now();
         let since = records.sampling_since;
-        if since.is_some_and(|(at, _)| now.millis_since(at) >= LINGER_MS) {
-            self.end_interval(&mut records, now, None, STATE_TIMEOUT);
+        if since.is_none_or(|(at, _)| now.millis_since(at) >= MAX_INTERVAL_MS) {
+            self.end_interval(&mut records, now, STATE_TIMEOUT);
+        }
+        if now >= records.precise_until {
             (records.watches, records.watches_valid_until) = (Vec::new(), now);
         }
         let intervals = &mut records.history.0;
         intervals.retain(|interval| now.millis_since(interval.to) < HISTORY_MS);
     }
 
-    /// Closes the current interval by collecting the I/O threads' samples. `next` is the zxid at
-    /// which the next interval starts, or `None` to stop sampling. If a lock isn't free within
+    /// Closes the current interval by collecting the I/O threads' samples. If a lock isn't free within
     /// `timeout`, the interval is dropped and the result is `None`.
-    fn end_interval(
-        &self,
-        records: &mut Records,
-        now: Time,
-        next: Option<i64>,
-        timeout: Duration,
-    ) -> Option<()> {
-        let (since, next) = (records.sampling_since, next.map(|zxid| (now, zxid)));
-        // If the loop returns early, some threads still sample. Keep this set until the loop is
-        // done, so that `expire_load` stops them later.
-        records.sampling_since = next.or(since);
+    fn end_interval(&self, records: &mut Records, now: Time, timeout: Duration) -> Option<()> {
+        let zxid = self.shared.state.read_within(timeout)?.last_zxid().0;
+        let since = records.sampling_since.replace((now, zxid));
         let mut samples = Vec::new();
         for (index, io) in (0..).zip(&self.shared.clients.io) {
             let seed = self.shared.clock.now_us() ^ (index << 56);
-            let new = next.map(|_| Sampler::new(CONSOLE_LOAD_SAMPLES, seed));
-            let old = std::mem::replace(&mut io.shared.try_lock_for(timeout)?.sampler, new);
-            samples.extend(old.into_iter().flat_map(Sampler::finish));
+            let old = io
+                .shared
+                .try_lock_for(timeout)?
+                .sampler
+                .restart(now < records.precise_until, seed);
+            samples.extend(old.finish());
         }
-        records.sampling_since = next;
         if let Some((from, zxid)) = since {
+            records.floods.observe(&self.shared, &samples, from, now);
             let located = self.resolve_keys(samples.into_iter(), zxid, timeout)?;
             records.history.add(Interval {
                 from,
@@ -427,7 +426,7 @@ mod tests {
         let mut history = History::default();
         add(&mut history, 0, 500, (0..5_000).map(|n| format!("/{n}")));
         let capacity = history.0[0].samples.capacity();
-        assert!(capacity <= CONSOLE_LOAD_SAMPLES, "{capacity}");
+        assert!(capacity <= MAX_SAMPLES, "{capacity}");
     }
 
     #[test]
@@ -473,7 +472,7 @@ mod tests {
         let [interval] = &history.0[..] else {
             panic!("{} intervals", history.0.len());
         };
-        assert!(interval.samples.len() <= CONSOLE_LOAD_SAMPLES);
+        assert!(interval.samples.len() <= MAX_SAMPLES);
         let samples = interval.samples.iter().map(|(key, load)| (key, *load));
         let report = summarize("/", samples, |_| Some(0), |_| true);
         assert_eq!(report.children.len(), CONSOLE_HOT_SPOTS);

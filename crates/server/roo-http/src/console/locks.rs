@@ -17,6 +17,7 @@ use serde::Serialize;
 use super::Console;
 use super::history::ChangeKind;
 use super::masks::is_masked;
+use super::order::path_key;
 use super::systems::System;
 use super::visibility::may_discover;
 
@@ -129,6 +130,8 @@ impl Console {
             .map(|(path, queue)| Lock::from_contenders(path, &LockState::of(queue)))
             .collect();
         let mut systems = self.systems(candidates);
+        locks.sort_by_cached_key(|it| path_key(&it.path));
+        systems.sort_by_cached_key(|it| (it.system, path_key(&it.path)));
         cut |= locks.len().max(systems.len()) > MAX_LOCKS;
         locks.truncate(MAX_LOCKS);
         systems.truncate(MAX_LOCKS);

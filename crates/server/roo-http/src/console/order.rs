@@ -11,6 +11,11 @@ pub(super) fn sort_key(name: &str) -> Vec<u8> {
     key
 }
 
+/// Like [`sort_key`], for a whole path.
+pub(super) fn path_key(path: &str) -> Vec<Vec<u8>> {
+    path.split('/').map(sort_key).collect()
+}
+
 /// Replaces the content of a buffer with [`sort_key`].
 pub(super) fn write_sort_key(name: &str, key: &mut Vec<u8>) {
     key.clear();

@@ -3,7 +3,7 @@
 //! Queries and responses are JSON. To keep different versions compatible, only add variants and
 //! fields. A server sends an empty response to a query that it doesn't recognise.
 
-use roo_server::shared::ConsoleHooks;
+use roo_server::shared::{ConsoleCommand, ConsoleHooks};
 use serde::{Deserialize, Serialize};
 use serde_json::to_vec;
 
@@ -25,8 +25,8 @@ pub(crate) enum PeerQuery {
     Samples,
     /// The metrics of the last day: [`Vec<super::samples::Sample>`].
     DaySamples,
-    /// The server's recent events: [`Vec<super::events::Event>`].
-    Events,
+    /// The server's recent events: [`roo_status::events::Timeline`].
+    Events(roo_status::events::Filter),
     /// A page of the server's clients: [`super::clients::ClientPage`].
     Clients(Search),
     /// The server's clients with the given session ids: [`Vec<super::clients::Client>`].
@@ -45,7 +45,11 @@ pub(crate) enum PeerQuery {
 impl ConsoleHooks for Console {
     fn tick(&self) {
         self.record();
-        self.expire_load();
+        self.record_load();
+    }
+
+    fn run_command(self: std::sync::Arc<Self>, command: ConsoleCommand) -> Result<(), String> {
+        self.queue_command(command)
     }
 
     fn respond(&self, query: &[u8]) -> Vec<u8> {
@@ -57,7 +61,7 @@ impl ConsoleHooks for Console {
             PeerQuery::Diagnosis => to_vec(&self.admin.diagnosis()),
             PeerQuery::Samples => to_vec(&self.recorder.samples(Period::Hour)),
             PeerQuery::DaySamples => to_vec(&self.recorder.samples(Period::Day)),
-            PeerQuery::Events => to_vec(&self.events()),
+            PeerQuery::Events(filter) => to_vec(&self.local_events(&filter)),
             PeerQuery::Clients(search) => to_vec(&self.local_clients(&search)),
             PeerQuery::Sessions(sessions) => to_vec(&self.local_clients_by_session(&sessions)),
             PeerQuery::Watchers(path) => to_vec(&self.local_watchers(&path)),

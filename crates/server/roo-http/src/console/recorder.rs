@@ -1,17 +1,16 @@
 //! Records this server's recent history for the web console: a sample of its metrics every ten
-//! seconds, and events such as role changes. The server calls it about once a second.
+//! seconds, and the elections for its charts. The server calls it about once a second.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roo_base::limits;
-use roo_proto::ids::{ServerId, Time};
+
+use roo_proto::ids::Time;
 use roo_replica::Role;
-use roo_telemetry::stats::histogram::percentile;
+use roo_telemetry::stats::histogram::{difference, percentile};
 
 use super::Console;
-use super::events::{Event, Level};
+
 use super::samples::{Election, Period, STEP_MS, Sample, Samples};
 
 /// How long sampling waits for the lock on the tree. It's short, because the same thread runs
@@ -35,11 +34,6 @@ struct Records {
     /// Elections since the last sample.
     elections: Vec<Election>,
     last_totals: Totals,
-    events: VecDeque<Event>,
-    /// The last role that was recorded, and since when the server had it.
-    role: Option<(Role, Time)>,
-    /// The peers that this server, as the leader, has reported as unreachable.
-    unreachable_peers: Vec<ServerId>,
 }
 
 impl Records {
@@ -52,16 +46,6 @@ impl Records {
             self.elections.push(election);
         }
     }
-
-    fn add_event(&mut self, at: i64, level: Level, text: String) {
-        let event = Event {
-            at,
-            server: None,
-            level,
-            text,
-        };
-        push_bounded(&mut self.events, limits::RECENT_PROBLEMS, event);
-    }
 }
 
 #[derive(Debug, Default)]
@@ -73,10 +57,6 @@ impl Recorder {
     pub(crate) fn samples(&self, period: Period) -> Vec<Sample> {
         self.0.lock().samples.for_period(period)
     }
-
-    pub(super) fn events(&self) -> Vec<Event> {
-        self.0.lock().events.iter().cloned().collect()
-    }
 }
 
 impl Console {
@@ -85,7 +65,7 @@ impl Console {
         let now = self.shared.clock.now();
         let mut records = self.recorder.0.lock();
         self.record_role(&mut records);
-        self.record_peer_changes(&mut records);
+
         let step = self.shared.clock.wall().0 / STEP_MS;
         if records.samples.last_step() == Some(step) {
             return;
@@ -137,14 +117,8 @@ impl Console {
         records.samples.push(sample);
     }
 
-    /// Records an event if the server's role has changed. Losing the leader needs no event here,
-    /// because the server logs a warning, which the console shows as well.
     fn record_role(&self, records: &mut Records) {
         let (role, since) = *self.shared.ensemble.role.lock();
-        if records.role.is_some_and(|(_, at)| at == since) {
-            return;
-        }
-        let is_first = records.role.replace((role, since)).is_none();
         let at = self.shared.clock.wall_at(since).0;
         let me = self.config.ensemble.as_ref().map(|member| member.me);
         if let (Role::Leading { epoch }, Some(leader)) | (Role::Learning { epoch, leader, .. }, _) =
@@ -153,66 +127,7 @@ impl Console {
             let (is_leader, leader) = (Some(leader) == me, leader.0);
             records.record_election(Election { at, epoch, leader }, is_leader);
         }
-        let mut add_event = |text| records.add_event(at, Level::Info, text);
-        if is_first {
-            add_event(format!(
-                "started, with RooKeeper {}",
-                env!("CARGO_PKG_VERSION")
-            ));
-        }
-        match role {
-            Role::Standalone | Role::Looking | Role::ReadOnly => {}
-            Role::Leading { epoch } => add_event(format!("became the leader in epoch {epoch}")),
-            Role::Learning {
-                leader,
-                observer: true,
-                ..
-            } => add_event(format!("observes server {}", leader.0)),
-            Role::Learning { leader, .. } => add_event(format!("follows server {}", leader.0)),
-        }
     }
-
-    /// Records an event when a peer becomes unreachable or reachable again. Only the leader does
-    /// so, to avoid duplicates in the merged event log.
-    fn record_peer_changes(&self, records: &mut Records) {
-        if !matches!(records.role, Some((Role::Leading { .. }, _))) {
-            records.unreachable_peers.clear();
-            return;
-        }
-        let peers = self.shared.ensemble.peers.lock();
-        for (id, info) in peers.iter() {
-            let (Some(id), Some((is_reachable, since))) = (id, info.reachable) else {
-                continue;
-            };
-            let was_lost = records.unreachable_peers.contains(&id);
-            if was_lost != is_reachable {
-                continue;
-            }
-            let (level, text) = if is_reachable {
-                records.unreachable_peers.retain(|lost| *lost != id);
-                (Level::Info, format!("server {} is back", id.0))
-            } else {
-                records.unreachable_peers.push(id);
-                (Level::Warning, format!("server {} is gone", id.0))
-            };
-            records.add_event(self.shared.clock.wall_at(since).0, level, text);
-        }
-    }
-}
-
-/// Adds an item, and drops the oldest one if there are too many.
-fn push_bounded<T>(records: &mut VecDeque<T>, max: usize, item: T) {
-    if records.len() >= max {
-        records.pop_front();
-    }
-    records.push_back(item);
-}
-
-fn difference(now: &[u64], before: &[u64]) -> Vec<u64> {
-    let before = before.iter().chain(std::iter::repeat(&0));
-    let both = now.iter().zip(before);
-    both.map(|(now, before)| now.saturating_sub(*before))
-        .collect()
 }
 
 /// The rate of `count` events in `ms` milliseconds, per second, rounded to one decimal place.

@@ -1,23 +1,27 @@
-//! Lets the console restore a deleted node from the transaction logs, together with the descendants
+//! Lets the console and `roo undo` restore a deleted node from the transaction logs, together with the descendants
 //! that were removed by the same recursive delete.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use roo_backup::moment::Moment;
+use roo_client::subtree::Entry;
+use roo_history::changes::Operation;
 use roo_history::deletion::RecursiveDelete;
 use roo_proto::acl::PERM_READ;
-use roo_proto::ids::Zxid;
+use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::path::is_under;
+use roo_proto::txn::TxnHeader;
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
+use roo_status::responses::Undo;
 use serde::Serialize;
 
 use super::changes::{MAX_RESTORED_BYTES, too_much_data};
 use super::history::ChangeKind;
-use super::trash::{entry_size, parent, restorable_entry};
-use super::visibility::ProtectedDeletions;
-use super::{Console, ConsoleError};
+use super::trash::{Nodes, entry_size, parent, restorable_entry};
+use super::visibility::{ProtectedDeletions, may_discover};
+use super::{Console, ConsoleError, tree};
 
 /// The numbers of nodes that were and weren't restored.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -27,6 +31,15 @@ pub(crate) struct Undeleted {
     pub skipped: usize,
     /// See [`RecursiveDelete::earlier_deletions`].
     pub earlier: usize,
+}
+
+/// What undoing a recursive delete would restore.
+struct Plan {
+    nodes: Nodes,
+    skipped: usize,
+    earlier: usize,
+    /// The last transaction of the delete.
+    last: TxnHeader,
 }
 
 impl Console {
@@ -44,6 +57,86 @@ impl Console {
         if exists {
             return Err(ConsoleError::Exists);
         }
+        let plan = self.plan_undelete(principal, root, zxid).await?;
+        Ok(Undeleted {
+            skipped: plan.skipped,
+            earlier: plan.earlier,
+            restored: self.restore(principal, plan.nodes).await?,
+        })
+    }
+
+    /// Describes the latest recursive delete that has hit `path`. With the `confirmed` zxid from such a
+    /// description, restores the nodes that are still missing.
+    pub(super) async fn undo_deletion(
+        &self,
+        principal: &Principal,
+        path: &str,
+        confirmed: Option<Zxid>,
+    ) -> Result<Undo, ConsoleError> {
+        const LISTED_PATHS: usize = 20;
+        let exists = |path: &str| self.shared.state.read().tree.find(path).is_some();
+        let mut ancestors = path.match_indices('/').skip(1).map(|(at, _)| &path[..at]);
+        let root = ancestors.find(|it| !exists(it)).unwrap_or(path);
+        self.existence_and_owner(principal, root)?;
+        let zxid = confirmed.or_else(|| self.latest_deletion(root)).ok_or_else(|| ConsoleError::Invalid(format!("this server's latest logs have no deletion at or below {root:.200}; `roo restore` can read older logs and backups")))?;
+        let mut plan = self.plan_undelete(principal, root, zxid).await?;
+        let (total, session) = (plan.nodes.len(), plan.last.client_id);
+        plan.nodes.retain(|(path, _)| !exists(path));
+        let client = self
+            .look_up_sessions(vec![session])
+            .await
+            .remove(&session)
+            .unwrap_or_default();
+        let mut undo = Undo {
+            path: root.to_owned(),
+            zxid: zxid.to_string(),
+            deleted_at: plan.last.time,
+            session: SessionId(session).to_string(),
+            address: client.address,
+            user: client.user,
+            nodes: plan.nodes.len(),
+            first_paths: plan
+                .nodes
+                .iter()
+                .take(LISTED_PATHS)
+                .map(|(path, _)| format!("{path:.1000}"))
+                .collect(),
+            existing: total - plan.nodes.len(),
+            skipped: plan.skipped,
+            earlier: plan.earlier,
+            is_restored: confirmed.is_some(),
+        };
+        if undo.is_restored {
+            undo.nodes = self.restore(principal, plan.nodes).await?;
+        }
+        Ok(undo)
+    }
+
+    /// The last deletion at or below `root`. A recursive delete may have stopped before it reached `root`.
+    fn latest_deletion(&self, root: &str) -> Option<Zxid> {
+        let mut latest = None;
+        for log in self.latest_logs() {
+            self.scan_log(&log, &mut |header, write| {
+                let is_root =
+                    write.path == root && ChangeKind::from(write.operation) == ChangeKind::Deleted;
+                if is_root || (write.operation == Operation::Delete && is_under(write.path, root)) {
+                    latest = latest.max(Some(header.zxid));
+                }
+            });
+            if latest.is_some() {
+                break;
+            }
+        }
+        latest
+    }
+
+    /// Reads the nodes at and below `root` that the recursive delete ending with `zxid` has removed.
+    async fn plan_undelete(
+        &self,
+        principal: &Principal,
+        root: &str,
+        zxid: Zxid,
+    ) -> Result<Plan, ConsoleError> {
         self.require_parent(root)?;
         let protected = ProtectedDeletions::read(self, principal, |it| is_under(root, it));
         if protected.any_since(zxid) || zxid < protected.last_switch {
@@ -70,41 +163,58 @@ impl Console {
         if bytes > MAX_RESTORED_BYTES {
             return Err(too_much_data());
         }
-        if !matches!(deleted.get(root), Some(Some(_))) {
-            let text = "An ephemeral node can't be restored: it belongs to its session.";
+        if deleted.values().all(Option::is_none) {
+            let text = "An ephemeral node can't be restored: it belongs to its session. For an earlier delete, name one of its nodes.";
             return Err(ConsoleError::Invalid(text.into()));
         }
         let total = deleted.len();
-        let (mut nodes, mut readable) = (Vec::new(), HashSet::from([parent(root).to_owned()]));
-        // In sorted order, parents come before their children.
-        for (path, entry) in deleted {
-            if let Some(entry) = entry
-                && readable.contains(parent(&path))
-                && (self.config.skip_acl || permits(&entry.acl, PERM_READ, &principal.ids))
-            {
-                readable.insert(path.clone());
-                nodes.push((path, entry));
-            }
-        }
+        let nodes = self.readable_nodes(principal, root, deleted);
         if nodes.is_empty() {
             return Err(ConsoleError::NoPermission);
         }
-        Ok(Undeleted {
+        Ok(Plan {
             skipped: total - nodes.len(),
-            restored: self.restore(principal, nodes).await?,
+            nodes,
             earlier: deletion.earlier_deletions(),
+            last: deletion.last(),
         })
     }
 
+    /// The deleted nodes that the user could read, together with their ancestors.
+    fn readable_nodes(
+        &self,
+        principal: &Principal,
+        root: &str,
+        deleted: BTreeMap<String, Option<Entry>>,
+    ) -> Nodes {
+        let (mut nodes, mut readable) = (Vec::new(), HashMap::new());
+        // In sorted order, parents come before their children.
+        for (path, entry) in deleted {
+            let is_parent_readable = readable.get(parent(&path)).copied().unwrap_or_else(|| {
+                let state = self.shared.state.read();
+                path == root
+                    || (tree::find(&state, principal, parent(&path)).is_ok()
+                        && may_discover(&state, principal, root, parent(&path)))
+            });
+            let entry = entry.filter(|it| {
+                is_parent_readable
+                    && (self.config.skip_acl || permits(&it.acl, PERM_READ, &principal.ids))
+            });
+            readable.insert(path.clone(), entry.is_some());
+            nodes.extend(entry.map(|it| (path, it)));
+        }
+        nodes
+    }
+
     /// Reconstructs the recursive delete that ended with the transaction `zxid`. `None` unless the
-    /// recent logs show that this transaction deleted `root`.
+    /// recent logs show that this transaction deleted a node at or below `root`.
     fn find_deletion<'p>(&self, root: &'p str, zxid: Zxid) -> Option<RecursiveDelete<'p>> {
         let mut logs = self.latest_logs();
         logs.retain(|log| log.zxid <= zxid);
         let mut root_deletion = None;
         self.scan_log(logs.first()?, &mut |header, write| {
             let kind = ChangeKind::from(write.operation);
-            if (header.zxid, write.path, kind) == (zxid, root, ChangeKind::Deleted) {
+            if (header.zxid, kind) == (zxid, ChangeKind::Deleted) && is_under(write.path, root) {
                 root_deletion = Some(*header);
             }
         });

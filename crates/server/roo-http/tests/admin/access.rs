@@ -303,7 +303,10 @@ const COMMANDS: [(&str, &str); 7] = [
         "client_kill client_list diagnosis leader_transfer member_change session_kill session_list \
          tenant_list",
     ),
-    ("---yy", "check_access snapshot_begin snapshot_read"),
+    (
+        "---yy",
+        "check_access events snapshot_begin snapshot_read undo",
+    ),
     ("-----", "none samples"),
 ];
 

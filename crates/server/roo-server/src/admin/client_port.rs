@@ -25,8 +25,9 @@ use self::snapshots::Transfers;
 use super::Admin;
 use super::command::{AuthorizeError, Command, Handler};
 use crate::client::administration::Call;
-use crate::shared::Shared;
 use crate::shared::io_handle::{ConnectionKey, OutboxItem};
+use crate::shared::local::Origin;
+use crate::shared::{ConsoleCommand, Shared};
 use crate::storage::snapshot_thread::SnapshotInput;
 
 /// The maximum number of clients or sessions in one page of a list.
@@ -39,7 +40,7 @@ pub(super) enum Reply {
         /// Binary data that is sent with the JSON, such as a part of a snapshot.
         data: Vec<u8>,
     },
-    /// The replica thread sends the reply when the command has taken effect.
+    /// Another thread sends the reply when the command has taken effect.
     Later,
 }
 
@@ -87,6 +88,37 @@ pub(crate) fn run(admin: Arc<Admin>, snapshots: SyncSender<SnapshotInput>, calls
     }
 }
 
+/// Passes a command to the console, which replies later.
+pub(super) fn run_in_console(context: &mut Context, call: &Call) -> Result<Reply, String> {
+    let (shared, user) = (
+        Arc::clone(&context.admin.shared),
+        tunnels::console_user(call),
+    );
+    let console = shared
+        .console()
+        .ok_or("the server is starting or stopping: try again")?;
+    let target = (call.key, call.xid);
+    console.run_command(ConsoleCommand {
+        name: call.command.clone(),
+        arguments: call.arguments.0.clone().into_iter().collect(),
+        caller: Origin {
+            address: user.address,
+            ids: user.ids.to_vec(),
+            is_secure: user.is_secure,
+        },
+        reply: Box::new(move |result| {
+            send_reply(
+                &shared,
+                target,
+                ErrorCode::OK,
+                &result.unwrap_or_else(|why| error_json(&why)),
+                &[],
+            )
+        }),
+    })?;
+    Ok(Reply::Later)
+}
+
 fn is_connected(shared: &Shared, key: ConnectionKey) -> bool {
     let io = shared.clients.io.get(key.io);
     io.is_some_and(|io| io.shared.lock().client(key).is_some())
@@ -103,12 +135,12 @@ fn check_access(admin: &Admin, call: &Call, command: &str) -> Result<(), String>
 
 fn serve(context: &mut Context, call: &Call) {
     let admin = Arc::clone(&context.admin);
-    let shared = &*admin.shared;
+    let (shared, target) = (&*admin.shared, (call.key, call.xid));
     if call.command == CHECK_ACCESS {
         let command = call.required("command");
         let checked = command.and_then(|command| check_access(&admin, call, command));
         let json = checked.map_or_else(|why| error_json(&why), |()| "{}".to_owned());
-        send_reply(shared, call, ErrorCode::OK, &json, &[]);
+        send_reply(shared, target, ErrorCode::OK, &json, &[]);
         return;
     }
     let (command, audit_text) = (Command::on_client_port(&call.command), describe(call));
@@ -117,7 +149,7 @@ fn serve(context: &mut Context, call: &Call) {
             AuthorizeError::Refused(_) => ErrorCode::NO_AUTH,
             AuthorizeError::AuditStuck => ErrorCode::THROTTLED_OP,
         };
-        send_reply(shared, call, code, "", &[]);
+        send_reply(shared, target, code, "", &[]);
         return;
     }
     // Audit lines are truncated, so a client could hide arguments behind a very long one.
@@ -142,9 +174,9 @@ fn serve(context: &mut Context, call: &Call) {
             .audit(shared, call.session, &audit_text, outcome);
     }
     match result {
-        Ok(Reply::Now { json, data }) => send_reply(shared, call, ErrorCode::OK, &json, &data),
+        Ok(Reply::Now { json, data }) => send_reply(shared, target, ErrorCode::OK, &json, &data),
         Ok(Reply::Later) => {}
-        Err(error) => send_reply(shared, call, ErrorCode::OK, &error_json(&error), &[]),
+        Err(error) => send_reply(shared, target, ErrorCode::OK, &error_json(&error), &[]),
     }
 }
 
@@ -162,27 +194,33 @@ fn error_json(error: &str) -> String {
 }
 
 /// Sends a reply, which has a body unless the request is refused.
-fn send_reply(shared: &Shared, call: &Call, code: ErrorCode, json: &str, data: &[u8]) {
+fn send_reply(
+    shared: &Shared,
+    (key, xid): (ConnectionKey, i32),
+    code: ErrorCode,
+    json: &str,
+    data: &[u8],
+) {
     // All watch events up to this zxid are in the outbox already. The state stays locked until the
     // reply is there too, or the reply to a ping could overtake it with a higher zxid.
     let state = shared.state.read();
     let zxid = state.last_zxid();
-    let Some(io) = shared.clients.io.get(call.key.io) else {
+    let Some(io) = shared.clients.io.get(key.io) else {
         return;
     };
     let mut locked = io.shared.lock();
-    if locked.client(call.key).is_none() {
+    if locked.client(key).is_none() {
         return;
     }
     let outbox = &mut locked.outbox;
     let before = outbox.bytes.len();
-    let mark = reply::begin(&mut outbox.bytes, call.xid);
+    let mark = reply::begin(&mut outbox.bytes, xid);
     if code == ErrorCode::OK {
         AdminResponse { json, data }.encode(&mut outbox.bytes);
     }
     reply::finish(&mut outbox.bytes, mark, zxid, code);
     let len = outbox.bytes.len() - before;
-    outbox.push(call.key, OutboxItem::Reply { len });
+    outbox.push(key, OutboxItem::Reply { len });
     drop(locked);
     drop(state);
     io.notify();

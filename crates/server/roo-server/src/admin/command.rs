@@ -5,7 +5,8 @@ use roo_proto::ids::SessionId;
 use roo_telemetry::audit::line::Outcome;
 
 use super::client_port::{
-    Context, Reply, clients, diagnosis, leadership, members, sessions, snapshots, tenants, tunnels,
+    Context, Reply, clients, diagnosis, leadership, members, run_in_console, sessions, snapshots,
+    tenants, tunnels,
 };
 use super::response::{CommandResult, json, object};
 use super::{Admin, environment};
@@ -93,6 +94,7 @@ pub const COMMANDS: &[Command] = &[
     })
     .text(|_| environment::text())
     .without_leader(),
+    client_port(&["events"], Right::SeeAll, run_in_console),
     four_letter_only(&["ftfl"], Admin::feature_flags),
     public(&["get_trace_mask", "gtmk"], |admin, _| {
         json(object! { tracemask: admin.trace_mask() })
@@ -153,6 +155,7 @@ pub const COMMANDS: &[Command] = &[
     })
     .without_leader(),
     client_port(&["tenant_list"], Right::ChangeAll, tenants::list),
+    client_port(&["undo"], Right::ChangeRoot, run_in_console).audited(),
     public(&["voting_view"], |admin, _| json(admin.voting_view())),
     public(&["watch_summary", "wchs"], |admin, _| {
         json(admin.watch_summary())

@@ -187,6 +187,15 @@ pub fn users(ids: &[Id]) -> Vec<String> {
         .collect()
 }
 
+/// A client's address and first user, for the log.
+#[must_use]
+pub fn client_name(address: SocketAddr, ids: &[Id]) -> String {
+    match users(ids).first() {
+        Some(user) => format!("{address} ({user:.60})"),
+        None => address.to_string(),
+    }
+}
+
 impl Admin {
     /// Applies `view` to each connection, and splits the results into plaintext and TLS
     /// connections.

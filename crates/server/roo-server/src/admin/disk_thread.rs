@@ -1,5 +1,5 @@
 //! A background thread that does the disk I/O for admin commands: it measures disk usage, runs
-//! periodic checks, and saves the list of disconnected clients. A stalled disk then blocks only
+//! periodic checks, and saves events and disconnected clients. A stalled disk then blocks only
 //! this thread, and not those that answer operators.
 
 use std::time::Duration;
@@ -36,6 +36,7 @@ pub(crate) fn run(admin: &Admin) {
         timeout = CHECK_INTERVAL;
         let now = shared.clock.now();
         health_watch.check(admin);
+        shared.events.save();
         disk_space_warning.check(disk, &admin.dir, now);
         admin.disk_forecast.record(disk, &admin.dir, now);
         if now.millis_since(last_saved) >= SAVE_INTERVAL_MS {
@@ -44,6 +45,7 @@ pub(crate) fn run(admin: &Admin) {
             shared.clients.recent_disconnects.save(disk, &file);
         }
     }
+    super::server_events::record_stop(shared);
     save_connected_clients(admin);
 }
 
@@ -69,6 +71,7 @@ fn save_connected_clients(admin: &Admin) {
         disconnects.add(DisconnectedClient {
             session: connection.session,
             address: connection.address,
+            last_contact: None,
             ids: details.map(|it| it.ids).unwrap_or_default(),
         });
     }

@@ -44,7 +44,17 @@ pub(crate) enum Leadership {
 
 /// Starts a transfer, and waits for this server to step down. Zab silently drops a transfer whose
 /// target doesn't respond.
-pub(crate) fn transfer(admin: &Admin, to: ServerId, epoch: u32, deadline: Instant) -> Leadership {
+pub(crate) fn transfer(
+    admin: &Admin,
+    to: ServerId,
+    epoch: u32,
+    deadline: Instant,
+    why: &str,
+) -> Leadership {
+    admin
+        .shared
+        .events
+        .info(format!("handing over leadership to server {}: {why}", to.0));
     let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
     admin.shared.inbox.push(Input::Event(event));
     let mut has_stepped_down = false;
@@ -96,7 +106,14 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             return Err("some voters run Apache ZooKeeper, or this server can't connect to them");
         }
         let next = candidates.into_iter().find(|peer| tried.insert(*peer));
-        if transfer(admin, next.ok_or(NO_RESPONSE)?, zab.epoch, deadline) == Leadership::Released {
+        if transfer(
+            admin,
+            next.ok_or(NO_RESPONSE)?,
+            zab.epoch,
+            deadline,
+            "this server is stopping",
+        ) == Leadership::Released
+        {
             break;
         }
     }

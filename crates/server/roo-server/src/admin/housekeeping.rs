@@ -13,12 +13,13 @@ use roo_base::thread::spawn;
 use super::Admin;
 use super::heap_trimmer::HeapTrimmer;
 use super::leaderless_warning::{LeaderlessWarning, is_leaderless};
+use super::server_events::{LostServers, detect_pauses};
 use crate::shared::Shared;
 
 /// How often the tasks run.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts the thread, which runs until the returned sender is dropped.
+/// Starts the thread and the detector of pauses, which run until the returned sender is dropped.
 pub(crate) fn start(
     admin: &Arc<Admin>,
     threads: &mut Vec<JoinHandle<()>>,
@@ -26,24 +27,41 @@ pub(crate) fn start(
     // Limit: nothing is ever sent.
     let (handle, stop) = mpsc::channel();
     let admin = Arc::clone(admin);
-    threads.push(spawn("housekeeper", move || run(&admin, &stop))?);
+    let ((detector, stop_detector), events) = (mpsc::channel(), Arc::clone(&admin.shared.events));
+    threads.push(spawn("pauses", move || {
+        detect_pauses(&events, &stop_detector)
+    })?);
+    threads.push(spawn("housekeeper", move || {
+        run(&admin, &stop);
+        drop(detector);
+    })?);
     Ok(handle)
 }
 
 fn run(admin: &Admin, stop: &Receiver<()>) {
     let mut leaderless_warning = LeaderlessWarning::default();
     let stall_warning = LogLimiter::default();
+    let mut lost_servers = LostServers::default();
     let rival_error = LogLimiter::default();
     let mut trimmer = HeapTrimmer::new(admin.shared.memory.budget.limit);
+    let mut next_round = Instant::now();
     loop {
-        warn_of_stalled_disk(&admin.shared, &stall_warning);
+        // After a pause of the whole process, a running sync only looks slow.
+        if next_round.elapsed() < INTERVAL {
+            warn_of_stalled_disk(&admin.shared, &stall_warning);
+            admin.slow_disk.lock().check(&admin.shared);
+        }
         leaderless_warning.check(admin);
         log_rival_leader(admin, &rival_error);
         settle_cluster_id(admin);
+        admin.metrics.advance_window();
+
+        lost_servers.check(admin);
+        super::client_events::record(&admin.shared);
         if let Some(console) = admin.shared.console() {
             console.tick();
         }
-        let next_round = Instant::now() + INTERVAL;
+        next_round = Instant::now() + INTERVAL;
         while let Some(rest) = next_round.checked_duration_since(Instant::now()) {
             if stop.recv_timeout(trimmer.poll().min(rest)) != Err(RecvTimeoutError::Timeout) {
                 return;

@@ -62,9 +62,10 @@ impl Admin {
             nodes: tree.map(|(_, _, nodes)| nodes as u64),
             watches: self.metrics.watches().map(|count| count as u64),
             requests: Some(summary(&stats.latency)),
-            reads: Some(latency(&stats.read_latency)),
-            writes: Some(latency(&stats.update_latency)),
-            syncs: Some(latency(&stats.sync_flush_time)),
+            reads: Some(self.latency("readlatency", &stats.read_latency)),
+            writes: Some(self.latency("updatelatency", &stats.update_latency)),
+            syncs: Some(self.sync_latency()),
+            slow_sync_ms: self.slow_disk.lock().slow_sync_ms(),
             written: self.writes_per_namespace(),
             log_disk: disk_usage.log_space.map(disk),
             snapshot_disk: disk_usage.snapshot_space.map(disk),
@@ -82,6 +83,34 @@ impl Admin {
                 .ensemble
                 .as_ref()
                 .map(|member| self.ensemble_status(member, now)),
+        }
+    }
+
+    fn latency(&self, name: &str, measured: &Percentiles) -> Latency {
+        let recent = |per_mille| {
+            decimal(
+                self.metrics
+                    .recent_percentile(name, measured, per_mille)
+                    .unwrap_or(0),
+            )
+        };
+        Latency {
+            p50_ms: recent(500),
+            p99_ms: recent(990),
+            ..summary(&measured.summary)
+        }
+    }
+
+    /// A slow disk completes so few syncs that they may be less than 1 % of those of the last minute.
+    fn sync_latency(&self) -> Latency {
+        let syncs = self.latency(
+            "sync_processor_queue_flush_time_ms",
+            &self.shared.stats.sync_flush_time,
+        );
+        let slow_ms = self.slow_disk.lock().slow_sync_ms().and_then(decimal);
+        Latency {
+            p99_ms: slow_ms.or(syncs.p99_ms),
+            ..syncs
         }
     }
 
@@ -248,13 +277,5 @@ fn summary(measured: &stats::Latency) -> Latency {
         avg_ms: Some(measured.mean()),
         max_ms: decimal(measured.max()),
         ..Latency::default()
-    }
-}
-
-fn latency(measured: &Percentiles) -> Latency {
-    Latency {
-        p50_ms: decimal(measured.percentile(500)),
-        p99_ms: decimal(measured.percentile(990)),
-        ..summary(&measured.summary)
     }
 }

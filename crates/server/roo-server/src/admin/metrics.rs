@@ -17,6 +17,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roo_config::ServerConfig;
 use roo_proto::ids::Time;
+use roo_telemetry::stats::histogram::Percentiles;
 use roo_zab::status::Status;
 
 use crate::shared::Shared;
@@ -29,14 +30,9 @@ pub struct Metrics {
     config: Arc<ServerConfig>,
     /// When the server started.
     started: Time,
-    /// State that is kept from one metrics request to the next.
-    cache: Mutex<Cache>,
-}
-
-#[derive(Default)]
-struct Cache {
-    replica: ReplicaView,
-    recent: PercentileWindow,
+    /// The replica's latest response.
+    replica: Mutex<ReplicaView>,
+    recent: Mutex<PercentileWindow>,
 }
 
 impl Metrics {
@@ -46,14 +42,15 @@ impl Metrics {
             started: shared.clock.now(),
             shared,
             config,
-            cache: Mutex::default(),
+            replica: Mutex::default(),
+            recent: Mutex::default(),
         }
     }
 
     /// The status of the Zab protocol on this server; `None` for a standalone server.
     #[must_use]
     pub fn zab(&self) -> Option<Status> {
-        self.cache.lock().replica.refresh(&self.shared.inbox).zab
+        self.replica.lock().refresh(&self.shared.inbox).zab
     }
 
     /// The number of watches; `None` if an I/O thread's lock can't be taken in time.
@@ -64,10 +61,30 @@ impl Metrics {
 
     /// Samples the server's state, and passes the sample and the window for percentiles to `f`.
     fn collect<T>(&self, f: impl FnOnce(&MetricsSample<'_>, &PercentileWindow) -> T) -> T {
-        let mut cache = self.cache.lock();
-        let Cache { replica, recent } = &mut *cache;
-        let sample = MetricsSample::new(self, replica);
-        recent.advance(sample.now, || registry::counts(&self.shared.stats));
-        f(&sample, recent)
+        let mut replica = self.replica.lock();
+        let sample = MetricsSample::new(self, &mut replica);
+        f(&sample, &self.recent.lock())
+    }
+
+    /// Moves the window for percentiles. Must be called every few seconds.
+    pub(super) fn advance_window(&self) {
+        self.recent.lock().advance(self.shared.clock.now(), || {
+            registry::counts(&self.shared.stats)
+        });
+    }
+
+    /// A percentile of the last minute, in thousandths; `None` without values. `name` is that of the metric
+    /// `measured`.
+    pub(super) fn recent_percentile(
+        &self,
+        name: &str,
+        measured: &Percentiles,
+        per_mille: u64,
+    ) -> Option<u64> {
+        let found = self
+            .recent
+            .lock()
+            .percentile(name, &measured.counts(), per_mille)?;
+        Some(found.min(measured.summary.max()))
     }
 }

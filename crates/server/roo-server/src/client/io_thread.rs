@@ -498,8 +498,8 @@ impl Sockets {
             slot: slot_of(slot),
             generation: conn.generation,
         };
-        shared.clients.connections.lock().remove(&key.conn().0);
         record_disconnect(shared, &conn, key);
+        shared.clients.connections.lock().remove(&key.conn().0);
         {
             let state = shared.state.read_any_time();
             let mut io_shared = shared.clients.io[self.index].shared.lock();
@@ -679,7 +679,10 @@ fn complete_handshake(
 
 /// Remembers a client whose connection has ended, and the session that it leaves behind.
 fn record_disconnect(shared: &Shared, conn: &Connection, key: ConnectionKey) {
+    let io = shared.clients.io.get(key.io);
+    let last_contact = io.and_then(|io| Some(io.shared.lock().client(key)?.last_active));
     shared.clients.recent_disconnects.add(DisconnectedClient {
+        last_contact,
         session: conn.session,
         address: conn.peer,
         ids: Arc::clone(&conn.ids),

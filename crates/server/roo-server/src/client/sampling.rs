@@ -1,5 +1,4 @@
-//! Samples requests, so that the web console can show which clients and paths cause load. An I/O
-//! thread only has a sampler while a console is open.
+//! Samples requests, so that the web console can show which clients and paths cause load.
 
 use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, Request, RequestHeader};
@@ -28,19 +27,25 @@ impl Round<'_> {
         progress
     }
 
-    /// Offers a request to the sampler, if there is one.
+    /// Offers a request to the sampler.
     #[inline]
     pub(super) fn sample(&mut self, conn: &Connection, op: i32, body: &[u8], reply_bytes: usize) {
-        let Some(sampler) = self.io.sampler.as_mut().filter(|_| op != op_code::PING) else {
-            return;
-        };
-        let mut load = Load::bytes(body.len() + reply_bytes);
+        let bytes = body.len().wrapping_add(reply_bytes);
+        if let Some(scale) = self.io.sampler.select(bytes)
+            && op != op_code::PING
+        {
+            self.keep_sample(conn, op, body, Load::bytes(bytes), scale);
+        }
+    }
+
+    #[cold]
+    fn keep_sample(&mut self, conn: &Connection, op: i32, body: &[u8], mut load: Load, scale: f64) {
         if op_code::is_write(op) {
             load.writes = 1.0;
         } else {
             load.reads = 1.0;
         }
-        sampler.offer(load, |random| {
+        self.io.sampler.samples.offer(load.times(scale), |random| {
             let mut chosen = source(conn.session, "");
             let mut count = 0.0;
             // A request with several paths is attributed to a random one of them (reservoir

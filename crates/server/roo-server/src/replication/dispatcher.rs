@@ -30,6 +30,7 @@ use crate::client::{admission, work_budget};
 use crate::shared::Shared;
 use crate::shared::event_filter::EventFilter;
 use crate::shared::io_handle::{ClientInfo, ConnectionKey, IoHandle, IoShared, Outbox, OutboxItem};
+use crate::shared::removals::Removals;
 use crate::shared::sampler::{Load, source};
 
 /// Work after which the replica thread releases the state's lock even if more transactions are
@@ -67,6 +68,7 @@ pub(crate) struct Dispatcher<'a> {
     /// The events that wait for each I/O thread; empty unless the current transaction has many.
     batches: Vec<EventBatch>,
     filter: MutexGuard<'a, EventFilter>,
+    removals: MutexGuard<'a, Removals>,
     /// A buffer for the watchers that get an event.
     receivers: Vec<WatcherId>,
     /// When the batch is applied.
@@ -107,6 +109,7 @@ impl<'a> Dispatcher<'a> {
             event_bytes: 0,
             batches: Vec::new(),
             filter,
+            removals: shared.clients.removals.lock(),
             receivers: Vec::new(),
             wall,
             role,
@@ -223,12 +226,15 @@ impl<'a> Dispatcher<'a> {
                 );
                 &self.receivers
             };
-            if let Some(sampler) = &mut io.sampler {
-                for client in receivers
-                    .iter()
-                    .filter_map(|it| io.clients.get(it.0 as usize))
+            for receiver in receivers {
+                if let Some(scale) = io.sampler.select(len)
+                    && let Some(client) = io.clients.get(receiver.0 as usize)
                 {
-                    sampler.offer(Load::event(len), |_| source(client.session, path));
+                    io.sampler
+                        .samples
+                        .offer(Load::event(len).times(scale), |_| {
+                            source(client.session, path)
+                        });
                 }
             }
             if let Some(fired) = fired.get_mut(event as usize - 1) {
@@ -382,6 +388,7 @@ impl Deliveries for Dispatcher<'_> {
     }
 
     fn ephemeral_deleted(&mut self, state: &State, header: &TxnHeader, change: &Change) {
+        self.removals.on_ephemeral_deleted(change.path());
         self.work += APPLIED_WORK;
         // As in Apache ZooKeeper, every server of the ensemble writes this audit line.
         if let Some(audit) = self.shared.audit() {
@@ -440,9 +447,9 @@ impl Deliveries for Dispatcher<'_> {
         }
         outbox.push(key, OutboxItem::Reply { len });
         self.work += work_budget::work_of(0, len, ordered.ids.len());
-        if let Some(sampler) = sampler {
+        if let Some(scale) = sampler.select(len) {
             // Sample only the reply's bytes: the I/O thread has already counted the request.
-            sampler.offer(Load::bytes(len), |_| {
+            sampler.samples.offer(Load::bytes(len).times(scale), |_| {
                 source(ordered.session, admission::path_of(&ordered.request))
             });
         }
@@ -507,6 +514,10 @@ impl Deliveries for Dispatcher<'_> {
         // An expiry is a closeSession without a cxid, which only clients' requests have. As in
         // Apache ZooKeeper, the leader counts expiries for the whole ensemble.
         let has_expired = op == op_code::CLOSE_SESSION && conn.is_none() && header.cxid == 0;
+        if op == op_code::CLOSE_SESSION {
+            self.removals.on_session_ended(header, has_expired);
+        }
+        self.removals.on_applied(header, changes, self.wall);
         if has_expired && self.role.is_proposer() {
             Counters::inc(&self.shared.stats.counters.stale_sessions_expired);
         }
@@ -521,7 +532,7 @@ impl Deliveries for Dispatcher<'_> {
             .store(needs_read_index, Ordering::Relaxed);
         *shared.ensemble.role.lock() = (role, shared.clock.now());
         shared.stats.reset_proposal_sizes();
-        log_role(role);
+
         self.role = role;
         self.commits = commit_times(&shared.stats, role);
     }
@@ -605,24 +616,5 @@ fn commit_times(stats: &ServerStats, role: Role) -> Option<ValueBatcher<'_>> {
         Role::Leading { .. } => Some(ValueBatcher::new(&stats.quorum_ack_latency)),
         Role::Learning { .. } => Some(ValueBatcher::new(&stats.commit_propagation_latency)),
         Role::Standalone | Role::Looking | Role::ReadOnly => None,
-    }
-}
-
-fn log_role(role: Role) {
-    match role {
-        Role::Standalone => {}
-        Role::ReadOnly => tracing::warn!(
-            "still no leader: serving reads only, to clients that accept a read-only server"
-        ),
-        Role::Looking => tracing::warn!(
-            "no leader: rejecting new clients, and holding back writes, until there is one"
-        ),
-        Role::Leading { epoch } => tracing::info!(epoch, "this server leads"),
-        Role::Learning {
-            leader,
-            epoch,
-            observer,
-            ..
-        } => tracing::info!(leader = leader.0, epoch, observer, "this server follows"),
     }
 }

@@ -298,6 +298,10 @@ mod tests {
     impl ConsoleHooks for EchoConsole {
         fn tick(&self) {}
 
+        fn run_command(self: Arc<Self>, _: crate::shared::ConsoleCommand) -> Result<(), String> {
+            Ok(())
+        }
+
         fn respond(&self, query: &[u8]) -> Vec<u8> {
             let _gate = self.gate.lock();
             query.to_vec()

@@ -234,6 +234,11 @@ impl ReplicaLoop {
             CommitProgress::Done => drop(state),
         }
         self.metrics.measure_role(before, self.replica.role(), now);
+        if before != self.replica.role() {
+            self.metrics
+                .role_events
+                .record(before, &self.replica, now, &shared.events);
+        }
         self.execute(effects, pending);
         progress
     }
@@ -463,6 +468,8 @@ impl ReplicaLoop {
                 peers.connect(ensemble);
             }
             let me = self.shared.config.lock().ensemble.as_ref().map(|it| it.me);
+            let old = Arc::clone(&self.shared.ensemble.active.lock());
+            super::ensemble_events::record_member_change(&old, ensemble, &self.shared.events);
             self.shared.ensemble.activate(ensemble, me);
         }
     }

@@ -23,6 +23,7 @@ use roo_telemetry::traces::{Step, Traces};
 use roo_zab::effect::CloseReason;
 use roo_zab::message::{LinkId, Message, PeerState};
 
+use super::ensemble_events::RoleEvents;
 use crate::shared::{EnsembleView, Shared};
 use crate::storage::storage_thread::StorageInput;
 
@@ -31,6 +32,7 @@ pub(crate) struct ReplicaMetrics {
     traces: Option<Arc<Traces>>,
     ensemble: Arc<EnsembleView>,
     clock: Clock,
+    pub(super) role_events: RoleEvents,
     /// The state of Zab, and since when.
     zab_state: Option<(PeerState, Time)>,
     /// Since when there has been no leader.
@@ -52,6 +54,7 @@ impl ReplicaMetrics {
             traces: shared.traces.clone(),
             ensemble: Arc::clone(&shared.ensemble),
             clock: shared.clock,
+            role_events: RoleEvents::new(shared.clock.now()),
             zab_state: None,
             leaderless_since: Some(shared.clock.now()),
             epoch_conflict_warning: LogLimiter::default(),
@@ -216,6 +219,11 @@ impl ReplicaMetrics {
     }
 
     pub(super) fn log_closed_link(&self, link: LinkId, why: CloseReason) {
+        self.role_events.on_link_closed(why);
+        // The change of the role has a line of its own.
+        if matches!(why, CloseReason::RoleChanged | CloseReason::Reconfigured) {
+            return;
+        }
         if why == CloseReason::TooManyRequests {
             Counters::inc(&self.stats.counters.learner_request);
             tracing::warn!(

@@ -21,6 +21,7 @@ use crate::shared::event_filter::EventFilter;
 use crate::shared::io_handle::{IoHandle, IoShared, OutboxItem};
 use crate::shared::large_writes::LargeWrites;
 use crate::shared::recent_disconnects::RecentDisconnects;
+use crate::shared::removals::Removals;
 use crate::shared::tenants::TenantRegistry;
 use crate::shared::throttle::Throttle;
 
@@ -39,6 +40,7 @@ pub struct Clients {
     pub(crate) connections: Mutex<HashMap<u64, Arc<ConnectionStats>>>,
     /// The last clients that have disconnected.
     pub recent_disconnects: RecentDisconnects,
+    pub(crate) removals: Mutex<Removals>,
     /// The number of connections from each address.
     pub(crate) by_address: Mutex<HashMap<IpAddr, usize>>,
     pub(crate) abandoned_sessions: Mutex<AbandonedSessions>,
@@ -83,6 +85,7 @@ impl Clients {
             lease_warning: LogLimiter::default(),
             connections: Mutex::default(),
             recent_disconnects: RecentDisconnects::default(),
+            removals: Mutex::default(),
             by_address: Mutex::default(),
             abandoned_sessions: Mutex::new(AbandonedSessions::new(
                 config.memory.abandoned_sessions / SESSION_BYTES,

@@ -174,8 +174,8 @@ pub struct IoShared {
     /// The sessions of connections that have closed since the replica last asked, and when each was
     /// last active.
     pub touched_disconnected: Vec<(SessionId, Time)>,
-    /// Samples requests for the web console; `None` unless one is open.
-    pub sampler: Option<RequestSampler>,
+    /// Samples requests for the hot spots.
+    pub sampler: RequestSampler,
 }
 
 impl IoShared {

@@ -1,7 +1,7 @@
 //! Remembers the most recently disconnected clients, so that the web console can show which client
 //! made a change, even after a restart of the server.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roo_base::limits;
 use roo_proto::acl::Id;
-use roo_proto::ids::SessionId;
+use roo_proto::ids::{SessionId, Time};
 use roo_state::access::user_name;
 use roo_store::disk::{Disk, OpenMode};
 use roo_store::small_file;
@@ -28,6 +28,8 @@ pub struct DisconnectedClient {
     pub session: SessionId,
     pub address: SocketAddr,
     pub ids: Arc<[Id]>,
+    /// When its last packet arrived; `None` if that was before this server's start.
+    pub last_contact: Option<Time>,
 }
 
 /// A client as it's saved: (session id, address, identities as (scheme, user name)).
@@ -51,6 +53,7 @@ impl RecentDisconnects {
         for (session, address, ids) in saved.unwrap_or_default() {
             let ids = ids.iter().map(|(scheme, name)| Id::new(scheme, name));
             self.add(DisconnectedClient {
+                last_contact: None,
                 session: SessionId(session),
                 address,
                 ids: ids.collect(),
@@ -101,12 +104,15 @@ impl RecentDisconnects {
     /// The last connection of each of these sessions, if it's remembered.
     #[must_use]
     pub fn find(&self, sessions: &[SessionId]) -> Vec<DisconnectedClient> {
+        let mut wanted = BTreeSet::from_iter(sessions);
         let entries = self.0.lock();
-        let last = sessions.iter().map(|session| {
-            let mut clients = entries.clients.iter();
-            clients.rfind(|client| client.session == *session)
-        });
-        last.flatten().cloned().collect()
+        entries
+            .clients
+            .iter()
+            .rev()
+            .filter(|it| wanted.remove(&it.session))
+            .cloned()
+            .collect()
     }
 }
 
@@ -143,6 +149,7 @@ mod tests {
         let disk = roo_store::disk::OsDisk;
         let departed = RecentDisconnects::default();
         departed.add(DisconnectedClient {
+            last_contact: None,
             session: SessionId(7),
             address: SocketAddr::from(([10, 0, 0, 7], 1)),
             ids: Arc::from([Id::new("ip", "10.0.0.7"), Id::new("digest", "ann:hash=")]),
@@ -160,6 +167,7 @@ mod tests {
         let invented = (0..1000).map(|n| Id::new("digest", &format!("{n}:hash=")));
         let recent = RecentDisconnects::default();
         recent.add(DisconnectedClient {
+            last_contact: None,
             session: SessionId(7),
             address: SocketAddr::from(([10, 0, 0, 7], 1)),
             ids: invented.chain([Id::new("sasl", "ann")]).collect(),
@@ -176,6 +184,7 @@ mod tests {
         let departed = RecentDisconnects::default();
         let add = |session, port| {
             departed.add(DisconnectedClient {
+                last_contact: None,
                 session: SessionId(session),
                 address: SocketAddr::from(([127, 0, 0, 1], port)),
                 ids: Arc::from([]),

@@ -15,7 +15,7 @@ const CONSOLE_SAMPLED_PATH_BYTES: usize = 256;
 
 /// The number of bytes that have the same sampling weight as one request, so that rare large
 /// requests are kept.
-const BYTES_PER_REQUEST: f64 = 1024.0;
+const BYTES_PER_REQUEST: usize = 1024;
 
 /// Work that clients cause, in total or per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -74,8 +74,14 @@ impl Load {
         }
     }
 
-    fn weight(&self) -> f64 {
-        self.reads + self.writes + self.events + self.watches + self.bytes / BYTES_PER_REQUEST
+    /// All kinds of load as one number, in requests.
+    #[must_use]
+    pub fn weight(&self) -> f64 {
+        self.reads
+            + self.writes
+            + self.events
+            + self.watches
+            + self.bytes / BYTES_PER_REQUEST as f64
     }
 }
 
@@ -92,20 +98,84 @@ impl AddAssign for Load {
 /// The session that causes some load, and the path that it names, which may be invalid.
 pub type Source = (SessionId, String);
 
-/// The sampler of an I/O thread.
-pub type RequestSampler = Sampler<Source>;
+/// The sampler of an I/O thread. While no console is open, it only looks at one request in
+/// `BACKGROUND_STRIDE`, and the others only cost a subtraction.
+#[derive(Debug)]
+pub struct RequestSampler {
+    /// The mean distance between two selected requests, and what is left of the current one. A request counts
+    /// as its bytes plus [`BYTES_PER_REQUEST`].
+    stride: usize,
+    skip: usize,
+    pub(crate) samples: Sampler<Source>,
+}
 
-/// Creates the [`Source`] for a sample. A path that is too long is cut after a slash, so that it
-/// can't be mistaken for the path of another node.
+const BACKGROUND_STRIDE: usize = 1024 * BYTES_PER_REQUEST;
+
+/// The maximum number of sampled requests, both per I/O thread and per stored interval.
+pub const MAX_SAMPLES: usize = 512;
+
+impl Default for RequestSampler {
+    fn default() -> Self {
+        Self {
+            stride: BACKGROUND_STRIDE,
+            skip: BACKGROUND_STRIDE,
+            samples: Sampler::new(MAX_SAMPLES, 0),
+        }
+    }
+}
+
+impl RequestSampler {
+    /// If a request of this size is selected, returns how many like it it stands for.
+    #[inline]
+    pub(crate) fn select(&mut self, bytes: usize) -> Option<f64> {
+        let weight = bytes.wrapping_add(BYTES_PER_REQUEST);
+        let Some(rest) = self.skip.checked_sub(weight) else {
+            return Some(self.on_selected(weight));
+        };
+        self.skip = rest;
+        None
+    }
+
+    #[cold]
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // A step is small and positive.
+    fn on_selected(&mut self, weight: usize) -> f64 {
+        if self.stride == 0 {
+            return 1.0;
+        }
+        let mut strides = 0;
+        while self.skip < weight {
+            // A fixed step could always hit the same request of a client's loop.
+            self.skip += (self.stride as f64 * (0.5 + self.samples.random.fraction())) as usize;
+            strides += self.stride;
+        }
+        self.skip -= weight;
+        strides as f64 / weight as f64
+    }
+
+    /// Takes the samples. `is_precise` says whether to look at all requests from now on.
+    pub fn restart(&mut self, is_precise: bool, seed: u64) -> Sampler<Source> {
+        let stride = if is_precise { 0 } else { BACKGROUND_STRIDE };
+        if stride != self.stride {
+            (self.stride, self.skip) = (stride, stride);
+        }
+        std::mem::replace(&mut self.samples, Sampler::new(MAX_SAMPLES, seed))
+    }
+}
+
+/// Creates the [`Source`] for a sample.
 #[must_use]
 pub fn source(session: SessionId, path: &str) -> Source {
+    (session, shorten_path(path).to_owned())
+}
+
+/// Cuts a path that is too long after a slash, so that it can't be mistaken for the path of another node.
+#[inline]
+pub(crate) fn shorten_path(path: &str) -> &str {
+    if path.len() <= CONSOLE_SAMPLED_PATH_BYTES {
+        return path;
+    }
     let start = &path[..path.floor_char_boundary(CONSOLE_SAMPLED_PATH_BYTES)];
-    let end = if start.len() == path.len() {
-        path.len()
-    } else {
-        start.rfind('/').map_or(0, |slash| slash + 1)
-    };
-    (session, path[..end].to_owned())
+    &path[..start.rfind('/').map_or(0, |slash| slash + 1)]
 }
 
 /// Keeps a limited number of the items that it's offered.
@@ -179,6 +249,14 @@ impl Random {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn few_requests_are_selected_in_the_background_but_they_add_up() {
+        let mut sampler = RequestSampler::default();
+        let scales = Vec::from_iter((0..1_000_000).filter_map(|_| sampler.select(100)));
+        assert!(scales.len() < 1200);
+        assert!((0.97e6..1.03e6).contains(&scales.iter().sum::<f64>()));
+    }
 
     #[test]
     fn few_items_are_counted_exactly() {

@@ -72,6 +72,16 @@ pub fn percentile(counts: &[u64], per_mille: u64) -> Option<u64> {
     found.map(upper_bound)
 }
 
+/// The bucket counts of the values that were added between two calls of [`Percentiles::counts`].
+#[must_use]
+pub fn difference(now: &[u64], before: &[u64]) -> Vec<u64> {
+    let before = before.iter().chain(std::iter::repeat(&0));
+    now.iter()
+        .zip(before)
+        .map(|(now, before)| now.saturating_sub(*before))
+        .collect()
+}
+
 /// A summary with percentiles. Java: `AvgMinMaxPercentileCounter`.
 #[derive(Debug, Default)]
 pub struct Percentiles {

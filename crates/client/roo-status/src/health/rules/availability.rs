@@ -160,8 +160,8 @@ fn election_advice(view: &View<'_>) -> String {
     } else if !full.is_empty() {
         let full = server_names(full);
         format!("free up space on the disk of {full}: an election needs a majority of the voters")
-    } else if let Some(waiting) = election_blocker(view.statuses()) {
-        waiting.to_string()
+    } else if election_blocker(view.statuses()).is_some() {
+        "follow the steps above".into()
     } else if !view.statuses().any(is_recovering_voter) {
         "start the other servers: a majority of the voters must reach each other".into()
     } else if is_first_start(view.statuses()) {

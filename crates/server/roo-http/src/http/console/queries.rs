@@ -39,13 +39,27 @@ enum Access {
 
 pub(super) fn routes() -> Router {
     use Access::{Files, Nodes, Public};
-    let log = query(Public, async |console, _, _| Ok(console.all_events().await));
+    let log = query(Public, async |console, user, _| {
+        Ok(console.latest_events(user).await)
+    });
     let clients = query(Public, async |console, _, mut query| {
         let after = parameter(&mut query, "after");
         let after = after.map(|after| session_id("after", &after)).transpose()?;
         let mut filter = query.take("filter").unwrap_or_default();
         filter.truncate(filter.floor_char_boundary(200));
-        Ok(console.clients(Search { after, filter }).await)
+        let sessions = query.take("sessions").unwrap_or_default();
+        let sessions = sessions
+            .split_terminator(',')
+            .take(100)
+            .map(|it| session_id("sessions", it))
+            .collect::<Result<_, _>>()?;
+        Ok(console
+            .clients(Search {
+                after,
+                filter,
+                sessions,
+            })
+            .await)
     });
     let client = query(Nodes, async |console, user, mut query| {
         let session = session_id("session", &query.take("session").unwrap_or_default())?;

@@ -140,7 +140,7 @@ fn any_server_shows_all_servers_and_their_clients() {
             });
         }
         await_response(browser, "log", |it| {
-            it.to_string().contains("became the leader")
+            it.to_string().contains("elected leader")
         });
     }
     let read = || drop(client.call(1, op_code::GET_DATA, &wire::read_and_watch("/a")));

@@ -110,18 +110,17 @@ fn load_shows_no_names_that_a_user_could_not_list() {
 }
 
 #[test]
-fn requests_are_only_sampled_while_a_console_asks() {
-    let server = Server::start(|_| {});
-    let threads = &server.running.server.admin().shared.clients.io;
-    let is_sampling = || threads.iter().any(|io| io.shared.lock().sampler.is_some());
-    assert!(!is_sampling());
-    let browser = Browser::open(&server);
-    let ask = || {
-        browser.get("ensemble");
-        is_sampling()
-    };
-    await_value("sampling begins", ask, |is_on| *is_on);
-    await_value("sampling ends", is_sampling, |is_on| !is_on);
+fn a_burst_is_recorded_without_a_console() {
+    let (server, mut client) = setup();
+    for _ in 0..2000 {
+        call(
+            &mut client,
+            op_code::GET_DATA,
+            &wire::read("/zookeeper/quota"),
+        );
+    }
+    let hot = Browser::open(&server).get("hot?seconds=3600&path=/");
+    assert_eq!(kinds(load_of(&hot, "/zookeeper")), ["reads"]);
 }
 
 #[test]

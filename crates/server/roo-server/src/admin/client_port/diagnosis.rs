@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use roo_status::responses::Diagnosis;
+use roo_base::limits;
+use roo_status::events::Level;
+use roo_status::responses::{Diagnosis, Problem};
 
 use super::{Context, Reply};
 use crate::admin::Admin;
@@ -14,6 +16,25 @@ pub(in crate::admin) fn run(context: &mut Context, _: &Call) -> Result<Reply, St
 }
 
 impl Admin {
+    /// The latest warnings and errors since the start.
+    fn problems(&self) -> Vec<Problem> {
+        let started_at = self.shared.events.created_at;
+        let events = self
+            .shared
+            .events
+            .find(|it| it.level != Level::Info && !it.is_detail && it.at >= started_at);
+        let older = events.len().saturating_sub(limits::RECENT_PROBLEMS);
+        events
+            .into_iter()
+            .skip(older)
+            .map(|it| Problem {
+                at_ms: it.at,
+                level: it.level.name().into(),
+                text: it.text,
+            })
+            .collect()
+    }
+
     /// Collects the inputs of the health checks that aren't part of the server's status. Doesn't
     /// wait for the disk or a leader.
     #[must_use]
@@ -31,7 +52,7 @@ impl Admin {
         let failure = backup.and_then(|backup| backup.failure.lock().clone());
         Diagnosis {
             backup_failure: failure.map(|failure| failure.why),
-            problems: shared.problems.all(),
+            problems: self.problems(),
             settings: settings.collect(),
             exposures: config.exposures(shared.ensemble.has_secret),
             has_open_session_passwords: !shared.session_secrets.are_used(),

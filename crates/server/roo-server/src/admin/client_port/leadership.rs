@@ -9,6 +9,7 @@ use roo_zab::Zab;
 use roo_zab::status::Phase;
 
 use super::{Context, Reply};
+use crate::admin::connections::client_name;
 use crate::admin::handover;
 use crate::client::administration::Call;
 
@@ -52,7 +53,11 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
     }
     let deadline = Instant::now() + TIMEOUT;
     let mut remaining = targets.iter();
-    let transfer = |to| handover::transfer(admin, to, zab.epoch, deadline);
+    let why = format!(
+        "requested by {}",
+        client_name(call.principal.address, &call.principal.ids)
+    );
+    let transfer = |to| handover::transfer(admin, to, zab.epoch, deadline, &why);
     if let Some(to) = remaining.find(|to| transfer(**to) == handover::Leadership::Released) {
         return Reply::json(&Transfer { to: to.0 });
     }

@@ -47,6 +47,7 @@ pub(in crate::admin) fn kill(context: &mut Context, call: &Call) -> Result<Reply
             "{session}: no such session; it may have ended already"
         ));
     }
+    crate::admin::client_events::record_kill(shared, session, &call.principal);
     shared.inbox.push(Input::Event(Event::SessionEnded {
         session,
         conn: call.key.conn(),

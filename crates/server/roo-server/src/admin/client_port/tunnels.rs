@@ -15,7 +15,7 @@ use roo_proto::acl::Id;
 use serde_json::json;
 
 use super::{Context, Reply, is_connected};
-use crate::access::SUPER;
+use crate::access::{Principal, SUPER};
 use crate::client::administration::Call;
 use crate::shared::Shared;
 use crate::shared::io_handle::ConnectionKey;
@@ -39,13 +39,8 @@ impl Tunnels {
     }
 }
 
-/// Opens a tunnel, and returns its `id`.
-pub(in crate::admin) fn open(context: &mut Context, call: &Call) -> Result<Reply, String> {
-    let (admin, tunnels) = (&context.admin, &mut context.tunnels);
-    let serve = admin.tunnel_server.get().and_then(Weak::upgrade);
-    let serve = serve
-        .filter(|_| admin.config.admin.console != ConsoleMode::Off)
-        .ok_or("the console is off: see the setting console")?;
+/// The caller as the console sees it. The admin token alone makes it the superuser.
+pub(super) fn console_user(call: &Call) -> Principal {
     let mut principal = call.principal.clone();
     if principal.has_token
         && principal
@@ -60,6 +55,17 @@ pub(in crate::admin) fn open(context: &mut Context, call: &Call) -> Result<Reply
             .chain([Id::new(SUPER, "")])
             .collect();
     }
+    principal
+}
+
+/// Opens a tunnel, and returns its `id`.
+pub(in crate::admin) fn open(context: &mut Context, call: &Call) -> Result<Reply, String> {
+    let (admin, tunnels) = (&context.admin, &mut context.tunnels);
+    let serve = admin.tunnel_server.get().and_then(Weak::upgrade);
+    let serve = serve
+        .filter(|_| admin.config.admin.console != ConsoleMode::Off)
+        .ok_or("the console is off: see the setting console")?;
+    let principal = console_user(call);
     let limit = if principal.has_scheme(SUPER) {
         MAX_TUNNELS
     } else {

@@ -1,16 +1,16 @@
-//! Percentiles of the last ten minutes, as Java's client library for Prometheus shows them.
+//! Percentiles of the last minute.
 //!
-//! The server only keeps cumulative histograms ([`roo_telemetry::stats::histogram`]). Metrics
-//! requests save checkpoints of their bucket counts here. Subtracting the checkpoint from ten
-//! minutes ago gives the recent values.
+//! The server only keeps cumulative histograms ([`roo_telemetry::stats::histogram`]). The
+//! housekeeper saves checkpoints of their bucket counts here. Subtracting the checkpoint from a
+//! minute ago gives the recent values.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use roo_proto::ids::Time;
-use roo_telemetry::stats::histogram::percentile;
+use roo_telemetry::stats::histogram::{difference, percentile};
 
-const WINDOW_MS: u64 = 600_000;
-const STEP_MS: u64 = 60_000;
+const WINDOW_MS: u64 = 60_000;
+const STEP_MS: u64 = 6_000;
 
 /// The histogram bucket counts of each summary metric, by the metric's name.
 type Counts = BTreeMap<&'static str, Vec<u64>>;
@@ -45,13 +45,7 @@ impl PercentileWindow {
         let before = before.filter(|_| self.checkpoints.len() > 1);
         let before = before.and_then(|(_, counts)| counts.get(name));
         let before = before.map(Vec::as_slice).unwrap_or_default();
-        let earlier = before.iter().copied().chain(std::iter::repeat(0));
-        let recent: Vec<u64> = counts
-            .iter()
-            .zip(earlier)
-            .map(|(all, earlier)| all.saturating_sub(earlier))
-            .collect();
-        percentile(&recent, per_mille)
+        percentile(&difference(counts, before), per_mille)
     }
 }
 
@@ -62,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_ten_minutes_count() {
+    fn only_the_last_minute_counts() {
         let (measured, mut recent) = (Percentiles::default(), PercentileWindow::default());
-        let mut median_at = |minute: u64| {
-            let now = Time(minute * 60_000);
+        let mut median_at = |step: u64| {
+            let now = Time(step * STEP_MS);
             recent.advance(now, || Counts::from([("a", measured.counts())]));
             recent.percentile("a", &measured.counts(), 500)
         };
@@ -73,8 +67,8 @@ mod tests {
         measured.add_many(5, 100);
         assert_eq!(median_at(1), Some(5));
         measured.add(9);
-        for minute in 2..=10 {
-            assert_eq!(median_at(minute), Some(5), "minute {minute}");
+        for step in 2..=10 {
+            assert_eq!(median_at(step), Some(5), "step {step}");
         }
         assert_eq!(median_at(11), Some(9));
         assert_eq!(median_at(12), None);

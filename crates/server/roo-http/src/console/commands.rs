@@ -1,0 +1,103 @@
+//! Runs the admin commands `events` and `undo`, which share their code with the console's pages. They have
+//! a thread of their own, because a server may have no admin port.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use roo_proto::ids::Zxid;
+use roo_server::access::{Location, Port, Principal};
+use roo_server::shared::ConsoleCommand;
+use roo_server::shared::local::Origin;
+use roo_status::hexadecimal;
+use tokio::runtime::{self, Handle};
+use tokio::sync::mpsc;
+
+use super::{Console, ConsoleError, json};
+
+const MAX_WAITING_COMMANDS: usize = 8;
+
+/// The thread ends when this is dropped.
+pub(super) type CommandQueue = mpsc::Sender<(Arc<Console>, ConsoleCommand)>;
+
+fn start_thread() -> io::Result<CommandQueue> {
+    let (queue, mut commands): (CommandQueue, _) = mpsc::channel(MAX_WAITING_COMMANDS);
+    let runtime = runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let serve = async move {
+        while let Some((console, command)) = commands.recv().await {
+            // Reading logs blocks, and the runtime must keep the gateway's sessions alive meanwhile.
+            let run = move || {
+                let user = principal_of(command.caller);
+                let result = Handle::current().block_on(console.execute(
+                    &command.name,
+                    &command.arguments,
+                    &user,
+                ));
+                (command.reply)(result.map_err(|error| error.to_string()));
+            };
+            // A panic has been reported already.
+            let _ = tokio::task::spawn_blocking(run).await;
+        }
+    };
+    roo_base::thread::spawn("commands", move || runtime.block_on(serve))?;
+    Ok(queue)
+}
+
+/// A user whose request has reached the console through another port or server.
+pub(super) fn principal_of(caller: Origin) -> Principal {
+    Principal {
+        port: Port::Admin,
+        address: caller.address,
+        location: Location::Remote,
+        has_token: false,
+        is_secure: caller.is_secure,
+        ids: caller.ids.into(),
+    }
+}
+
+impl Console {
+    pub(super) fn queue_command(self: &Arc<Self>, command: ConsoleCommand) -> Result<(), String> {
+        let queue = self
+            .commands
+            .get_or_init(start_thread)
+            .as_ref()
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        queue
+            .try_send((Arc::clone(self), command))
+            .map_err(|_| "too many commands are waiting: try again".into())
+    }
+
+    async fn execute(
+        &self,
+        name: &str,
+        arguments: &BTreeMap<String, String>,
+        user: &Principal,
+    ) -> Result<String, ConsoleError> {
+        let invalid =
+            |name| ConsoleError::Invalid(format!("the argument {name} is missing or invalid"));
+        if name == "events" {
+            let filter = arguments
+                .get("filter")
+                .and_then(|it| serde_json::from_str(it).ok());
+            return Ok(json(
+                &self.events(filter.ok_or_else(|| invalid("filter"))?).await,
+            ));
+        }
+        let path = arguments
+            .get("path")
+            .filter(|it| roo_proto::path::is_valid(it))
+            .ok_or_else(|| invalid("path"))?;
+        let confirmed = arguments.get("zxid").map(|it| {
+            hexadecimal::parse(it)
+                .map(Zxid)
+                .ok_or_else(|| invalid("zxid"))
+        });
+        Ok(json(
+            &self
+                .undo_deletion(user, path, confirmed.transpose()?)
+                .await?,
+        ))
+    }
+}

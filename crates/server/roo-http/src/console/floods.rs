@@ -1,0 +1,171 @@
+//! Records an event when a host begins to flood this server, and when it stops. All of a host's sessions
+//! count together.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::net::IpAddr;
+
+use roo_proto::ids::Time;
+use roo_proto::path;
+use roo_server::admin::connections::{ConnectionInfo, client_name};
+use roo_server::shared::Shared;
+use roo_server::shared::sampler::{Load, Sampler, Source};
+use roo_status::events::{Event, Kind, Level};
+use roo_telemetry::event_log::event;
+use roo_units::duration;
+
+use super::hot_spots::detect_flood;
+
+/// The time over which rates are compared, in ms.
+const WINDOW_MS: u64 = 4_000;
+
+/// A flood goes on while it reaches this fraction of the thresholds.
+const HYSTERESIS: f64 = 0.25;
+
+#[derive(Debug, Default)]
+pub(super) struct FloodDetector {
+    /// The start of the current window, and its samples.
+    window: Option<(Time, Sampler<Source>)>,
+    floods: HashMap<IpAddr, Flood>,
+}
+
+#[derive(Debug)]
+struct Flood {
+    began: Time,
+    total: Load,
+    first_event: Event,
+}
+
+impl FloodDetector {
+    /// Adds the samples of the time between `from` and `now`.
+    pub(super) fn observe(
+        &mut self,
+        shared: &Shared,
+        samples: &[(Source, Load)],
+        from: Time,
+        now: Time,
+    ) {
+        let (_, window) = self
+            .window
+            .get_or_insert_with(|| (from, Sampler::new(128, from.0)));
+        samples
+            .iter()
+            .for_each(|(source, load)| window.offer(*load, |_| source.clone()));
+        if let Some((began, window)) = self
+            .window
+            .take_if(|(began, _)| now.millis_since(*began) >= WINDOW_MS)
+        {
+            self.end_window(shared, &Vec::from_iter(window.finish()), began, now);
+        }
+    }
+
+    fn end_window(&mut self, shared: &Shared, samples: &[(Source, Load)], began: Time, now: Time) {
+        let per_second = 1000.0 / now.millis_since(began) as f64;
+        let mut total = Load::default();
+        samples
+            .iter()
+            .for_each(|(_, load)| total += load.times(per_second));
+        if self.floods.is_empty() && detect_flood(&total, &total).is_none() {
+            return;
+        }
+        let connections: HashMap<_, _> = ConnectionInfo::all(shared)
+            .map(|it| (it.session, it))
+            .collect();
+        let host_of = |(session, _): &Source| Some(connections.get(session)?.address.ip());
+        let hosts = sums(
+            samples
+                .iter()
+                .filter_map(|(source, load)| Some((host_of(source)?, *load))),
+        );
+        let has_ended = |host: &IpAddr, _: &mut Flood| {
+            hosts.get(host).is_none_or(|load| {
+                detect_flood(&load.times(per_second / HYSTERESIS), &total).is_none()
+            })
+        };
+        for (host, flood) in self.floods.extract_if(has_ended) {
+            let text = format!(
+                "the heavy load from {host} ended after about {} and {:.0} requests",
+                duration(began.millis_since(flood.began)),
+                flood.total.reads + flood.total.writes
+            );
+            shared.events.record(Event {
+                at: shared.clock.wall_at(began).0,
+                text,
+                ..flood.first_event
+            });
+        }
+        for (host, load) in hosts {
+            let own = samples
+                .iter()
+                .filter(|(source, _)| host_of(source) == Some(host));
+            let rate = load.times(per_second);
+            if let Some(flood) = self.floods.get_mut(&host) {
+                flood.total += load;
+            } else if detect_flood(&rate, &total).is_some()
+                && let Some((session, _)) =
+                    sums(own.clone().map(|((session, _), load)| (*session, *load)))
+                        .into_iter()
+                        .max_by(|a, b| a.1.weight().total_cmp(&b.1.weight()))
+                && let Some(connection) = connections.get(&session)
+            {
+                let first_event = Event {
+                    at: shared.clock.wall_at(began).0,
+                    paths: vec![busiest_subtree(own, &load)],
+                    ..describe(shared, connection, &rate)
+                };
+                shared.events.record(first_event.clone());
+                self.floods.insert(
+                    host,
+                    Flood {
+                        began,
+                        total: load,
+                        first_event,
+                    },
+                );
+            }
+        }
+    }
+}
+
+/// Describes a host's load per second. `busiest` is one of its connections.
+fn describe(shared: &Shared, busiest: &ConnectionInfo, rate: &Load) -> Event {
+    let (host, session) = (busiest.address.ip(), busiest.session);
+    let client = client_name(
+        busiest.address,
+        &busiest.details(shared).map(|it| it.ids).unwrap_or_default(),
+    );
+    let text = format!(
+        "heavy load from {host}: {:.0} reads, {:.0} writes and {:.1} MB a second, led by session {session} of {client}",
+        rate.reads,
+        rate.writes,
+        rate.bytes / 1e6
+    );
+    Event {
+        session: Some(session.to_string()),
+        ..event(Kind::Flood, Level::Info, text)
+    }
+}
+
+fn sums<K: Eq + Hash>(loads: impl Iterator<Item = (K, Load)>) -> HashMap<K, Load> {
+    let mut sums: HashMap<K, Load> = HashMap::new();
+    loads.for_each(|(key, load)| *sums.entry(key).or_default() += load);
+    sums
+}
+
+/// The deepest node whose subtree gets more than half of the `total`.
+fn busiest_subtree<'s>(samples: impl Iterator<Item = &'s (Source, Load)>, total: &Load) -> String {
+    let subtrees = samples.flat_map(|((_, path), load)| {
+        let ancestors =
+            std::iter::successors(Some(path.as_str()), |it| Some(path::split_at_name(it)?.0));
+        ancestors
+            .filter(|it| path::is_valid(it))
+            .map(|it| (it, *load))
+    });
+    let busy = sums(subtrees)
+        .into_iter()
+        .filter(|(_, load)| load.weight() > total.weight() / 2.0);
+    busy.map(|(path, _)| path)
+        .max_by_key(|it| it.len())
+        .unwrap_or("/")
+        .to_owned()
+}

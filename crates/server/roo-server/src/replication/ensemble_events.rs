@@ -1,0 +1,146 @@
+//! Records each change of this server's role, with its cause and duration, and each change of the members.
+
+use std::cell::Cell;
+
+use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::Time;
+use roo_replica::{Replica, Role};
+use roo_telemetry::event_log::EventLog;
+use roo_units::server_list;
+use roo_zab::effect::CloseReason;
+use roo_zab::effect::TransferReason;
+
+#[derive(Debug)]
+pub(crate) struct RoleEvents {
+    /// Why and when the last leader was lost.
+    cause: String,
+    since: Time,
+    /// Why this server closed the first link in its current role. A learner has only one.
+    first_close: Cell<Option<CloseReason>>,
+}
+
+impl RoleEvents {
+    pub(super) fn new(started: Time) -> Self {
+        Self {
+            cause: "this server has started".into(),
+            since: started,
+            first_close: Cell::new(None),
+        }
+    }
+
+    pub(super) fn on_link_closed(&self, why: CloseReason) {
+        self.first_close.set(self.first_close.get().or(Some(why)));
+    }
+
+    /// Records that the replica's role is no longer `before`.
+    pub(super) fn record(&mut self, before: Role, replica: &Replica, now: Time, events: &EventLog) {
+        if let Some((cause, is_planned)) = cause_of_loss(before, self.first_close.take(), replica) {
+            let text = format!("no leader: {cause}");
+            if is_planned {
+                events.info(text)
+            } else {
+                events.warn(text)
+            }
+            (self.cause, self.since) = (cause, now);
+        }
+        let (cause, ms) = (&self.cause, now.millis_since(self.since));
+        match replica.role() {
+            Role::Standalone | Role::Looking => {}
+            Role::ReadOnly => events.warn(
+                "still no leader: serving reads only, to clients that accept a read-only server"
+                    .into(),
+            ),
+            Role::Leading { epoch } => events.info(format!(
+                "elected leader for epoch {epoch} in {ms} ms: {cause}"
+            )),
+            Role::Learning {
+                leader,
+                epoch,
+                observer,
+                ..
+            } => {
+                let verb = if observer { "observing" } else { "following" };
+                events.info(format!(
+                    "{verb} server {} in epoch {epoch} after {ms} ms without a leader",
+                    leader.0
+                ));
+            }
+        }
+    }
+}
+
+/// Why a role has ended, and whether that was planned. `None` if it had no leader.
+fn cause_of_loss(
+    role: Role,
+    close: Option<CloseReason>,
+    replica: &Replica,
+) -> Option<(String, bool)> {
+    Some(match role {
+        Role::Standalone | Role::Looking | Role::ReadOnly => return None,
+        Role::Leading { epoch } => match replica
+            .zab()?
+            .last_handover()
+            .filter(|it| it.epoch == epoch)
+        {
+            Some(handover) => {
+                let why = match handover.reason {
+                    TransferReason::Requested => "",
+                    TransferReason::SlowDisk => ", whose disk is faster",
+                    TransferReason::Priority => ", which has a higher priority",
+                };
+                (
+                    format!("this server handed over to server {}{why}", handover.to.0),
+                    true,
+                )
+            }
+            None => (
+                "this server lost its quorum, or had to step down".into(),
+                false,
+            ),
+        },
+        Role::Learning { leader, .. } => match (leader.0, close) {
+            (id, Some(CloseReason::Reconfigured)) => (
+                format!("server {id} handed over, or changed the members"),
+                true,
+            ),
+            (id, Some(CloseReason::Silent)) => (format!("server {id} stopped answering"), false),
+            (id, None | Some(CloseReason::RoleChanged)) => {
+                (format!("the connection to server {id} was closed"), false)
+            }
+            (id, Some(why)) => (
+                format!("this server left server {id}, because {why}"),
+                false,
+            ),
+        },
+    })
+}
+
+/// Records the difference between two configurations, if their members differ.
+pub(super) fn record_member_change(old: &Ensemble, new: &Ensemble, events: &EventLog) {
+    let removed = old
+        .members
+        .keys()
+        .filter(|id| !new.members.contains_key(id))
+        .map(|id| ("removed", id));
+    let others = new
+        .members
+        .iter()
+        .filter_map(|(id, member)| match old.members.get(id) {
+            None => Some(("added", id)),
+            // Version 0 only comes from this server's zoo.cfg, which may name hosts in its own way.
+            Some(before) => (before != member && old.version != 0).then_some(("changed", id)),
+        });
+    let changes = Vec::from_iter(
+        removed
+            .chain(others)
+            .map(|(verb, id)| format!("{verb} server {}", id.0)),
+    );
+    if !changes.is_empty() {
+        let voters = Vec::from_iter(new.voters().map(|id| id.0.to_string()));
+        events.info(format!(
+            "the members changed: {}; voters: {}",
+            changes.join(", "),
+            server_list(&voters)
+        ));
+    }
+}

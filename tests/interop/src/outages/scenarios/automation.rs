@@ -1,0 +1,93 @@
+//! What probes, clients with watches, and operators see around an outage.
+
+use std::io::{self, Write as _};
+use std::net::TcpStream;
+
+use anyhow::Result;
+use roo_testkit::random::Random;
+use roo_testkit::servers::four_letter_word;
+use roo_testkit::session::Session;
+use roo_testkit::wait::Wait;
+use roo_testkit::wire::{self, Encoder, op};
+
+use super::Scenario;
+use super::operator::stop;
+use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
+
+pub(super) const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "probes",
+        description: "readiness probes use `mntr` and a service's name, with and without a quorum",
+        script: probes,
+        settings: &[
+            "4lw.commands.whitelist=*",
+            "admin.enableServer=true",
+            "admin.serverAddress=0.0.0.0",
+        ],
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "missed-events",
+        description: "a recursive watch misses 2,000 sets of one node, and the replacement of another",
+        script: missed_events,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "incidents",
+        description: "`roo events` and the logs explain [eight incidents](runbook.md#what-happened)",
+        script: super::incidents::run,
+        is_in_apache: false,
+        ..Scenario::DEFAULT
+    },
+];
+
+fn probes(trial: &mut Trial) -> Result<()> {
+    let address = trial.address(1);
+    let succeeds = |command| -> Result<bool> {
+        let mut stream = TcpStream::connect((address.ip(), 8080))?;
+        write!(
+            stream,
+            "GET /commands/{command} HTTP/1.1\r\nHost: zookeeper.kafka\r\nConnection: close\r\n\r\n"
+        )?;
+        Ok(io::read_to_string(stream)?.starts_with("HTTP/1.1 200"))
+    };
+    // The reference server runs without Jetty, so it has no admin port.
+    let has_http = four_letter_word(address, "srvr")?.contains("rookeeper");
+    let has_state =
+        || four_letter_word(address, "mntr").is_ok_and(|it| it.contains("zk_server_state"));
+    trial.require(
+        has_state() && (!has_http || succeeds("ruok")? && succeeds("monitor")?),
+        "a probe fails with a quorum",
+    );
+    stop(trial, &[2, 3])?;
+    Wait::at_most(MAX_PAUSE).until("the probes fail", || {
+        Ok(!(has_state() || has_http && succeeds("monitor")?))
+    })
+}
+
+fn missed_events(trial: &mut Trial) -> Result<()> {
+    const NODE_DELETED: i32 = 2;
+    let mut writer = trial.session(1)?;
+    ["/a", "/b"]
+        .iter()
+        .try_for_each(|it| writer.ensure_node(it))?;
+    let mut watcher = Session::reconnecting(vec![trial.address(1)], 30_000, Random::new(1));
+    watcher.call_ok(
+        "addWatch",
+        op::ADD_WATCH,
+        &Encoder::new().text("/").int(1).0,
+    )?;
+    watcher.recursive_watches.insert("/".into());
+    watcher.disconnect();
+    writer.call_ok("delete", op::DELETE, &wire::delete("/a"))?;
+    writer.ensure_node("/a")?;
+    pipeline(&mut writer, op::SET_DATA, &vec![wire::set("/b", b""); 2000])?;
+    watcher.sync()?;
+    trial.require(
+        watcher.events.iter().all(|it| it.kind != NODE_DELETED),
+        "a living node is reported as deleted",
+    );
+    trial.require(watcher.events.len() <= 2, "events aren't merged");
+    trial.note(format!("{} events", watcher.events.len()));
+    Ok(())
+}
