@@ -23,6 +23,7 @@ use crate::watch::{Modes, WatchTable, WatcherId};
 
 mod feed;
 mod keeper;
+mod missed_events;
 mod pages;
 mod past_access;
 mod registration;

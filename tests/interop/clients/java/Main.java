@@ -215,8 +215,7 @@ public class Main {
         route.host = other;
         check("connected to another server", session.await(KeeperState.SyncConnected));
         writer.setData("/replay", null, -1);
-        check("missed events in order", events.next(EventType.NodeCreated, "/replay/a")
-            && events.next(EventType.NodeDataChanged, "/replay/a") && events.next(EventType.NodeDeleted, "/replay/a"));
+        check("missed events are merged", events.next(EventType.NodeDeleted, "/replay/a"));
         check("then the newer event", events.next(EventType.NodeDataChanged, "/replay"));
         order(control, 'o');
         watcher.close();

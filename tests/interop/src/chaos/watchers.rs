@@ -102,7 +102,7 @@ pub(super) fn follow_feed(context: &Context, _name: &str, mut random: Random) ->
 }
 
 /// Tests a persistent recursive watch: every change of a register causes exactly one event on a
-/// connection, and at least one across a reconnection to a server whose history reaches back.
+/// connection, and each changed register at least one across a reconnection to a server whose history reaches back.
 pub(super) fn watch_all(context: &Context, _name: &str, mut random: Random) -> Result<()> {
     let mut session = context.session(&mut random);
     let body = Encoder::new().text(REGISTER_ROOT).int(PERSISTENT_RECURSIVE);
@@ -111,7 +111,7 @@ pub(super) fn watch_all(context: &Context, _name: &str, mut random: Random) -> R
     // By path: the last version read, unless events may have been lost since.
     let mut known: HashMap<String, i32> = HashMap::new();
     let mut changes: HashMap<String, i32> = HashMap::new();
-    // The paths whose events may have been repeated since they were last read.
+    // The paths whose events may have been merged or repeated since they were last read.
     let mut replayed = HashSet::new();
     let mut connection = session.connections;
     while !context.is_over() {
@@ -132,10 +132,10 @@ pub(super) fn watch_all(context: &Context, _name: &str, mut random: Random) -> R
             ensure!(kind == DATA_CHANGED, "an event of kind {kind} for {path}");
             *changes.entry(path).or_default() += 1;
         }
-        let (happened, may_repeat) = (changes.remove(&path).unwrap_or(0), replayed.remove(&path));
+        let (happened, was_replayed) = (changes.remove(&path).unwrap_or(0), replayed.remove(&path));
         if let Some(before) = known.get(&path) {
             ensure!(
-                happened == version - before || (may_repeat && happened > version - before),
+                happened == version - before || (was_replayed && happened > 0),
                 "{path}: {happened} events between versions {before} and {version}"
             );
         }

@@ -41,6 +41,17 @@ pub(super) struct Subscriber {
     held: Vec<(Zxid, NodeChange)>,
 }
 
+/// Whether `got` has one of the `missed` events for each of their nodes, in order.
+fn is_merged(got: &[(Zxid, String)], missed: &[(Zxid, String)], may_lack: bool) -> bool {
+    let nodes = |events: &[(Zxid, String)]| {
+        std::collections::BTreeSet::from_iter(events.iter().map(|it| &it.1)).len()
+    };
+    let mut rest = missed.iter();
+    got.iter().all(|event| rest.any(|it| it == event))
+        && nodes(got) == got.len()
+        && (may_lack || nodes(missed) == got.len())
+}
+
 impl Subscriber {
     /// Sets the watches on a new connection, and checks the events that have arrived.
     fn watch(
@@ -87,7 +98,12 @@ impl Subscriber {
         let changes = oracle.changes_between(self.checked, last);
         let watched = changes.filter(|(_, it)| is_recursive || WATCHED.contains(&&*it.path));
         let expected: Vec<_> = watched.map(|(zxid, it)| (zxid, it.path.clone())).collect();
-        if !expected.ends_with(&got) || (!may_lack && got.len() < expected.len()) {
+        let is_right = if is_new {
+            is_merged(&got, &expected, may_lack)
+        } else {
+            got == expected
+        };
+        if !is_right {
             let since = self.checked;
             return Err(format!(
                 "events after {since}: {got:?}, expected {expected:?}"

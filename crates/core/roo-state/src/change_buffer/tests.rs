@@ -123,9 +123,6 @@ fn missed_events_come_once_in_order_and_before_the_reply() {
         ..recursive("/a")
     };
     let expected = [
-        "2 NodeCreated /a/b",
-        "2 NodeChildrenChanged /a",
-        "4 NodeDataChanged /a/b",
         "5 NodeDeleted /a/b",
         "5 NodeChildrenChanged /a",
         "-1 NodeCreated /ab",
@@ -201,8 +198,10 @@ fn a_watch_is_only_set_when_its_replay_has_caught_up() {
         set(&mut state, "/a", b"");
     }
     assert!(state.last_zxid().0 > 10_001, "it took only one step");
-    let expected = (2..=state.last_zxid().0).map(|zxid| format!("{zxid} NodeDataChanged /a"));
-    assert!(expected.eq(frames(&out)));
+    assert_eq!(
+        frames(&out),
+        [format!("{} NodeDataChanged /a", state.last_zxid().0)]
+    );
     assert!(watches.contains(READER.watcher, "/", Modes::RECURSIVE));
 }
 
@@ -221,7 +220,10 @@ fn only_the_name_of_a_node_that_was_protected_later_stays_visible() {
     set(&mut state, "/a", b"");
     let events = reconnect(&state, &[], &recursive("/a/b"));
     assert_eq!(events, ["1 reply"]);
-    assert_eq!(reconnect(&state, &[owner()], &recursive("/a/b")).len(), 4);
+    assert_eq!(
+        reconnect(&state, &[owner()], &recursive("/a/b")),
+        ["5 NodeDeleted /a/b", "1 reply"]
+    );
     let seen = |ids: &[Id]| -> Vec<(i64, bool)> {
         let body = ask(&state, ids, Zxid(1), &[], 1 << 20);
         let changes = FeedReply::decode(&body).unwrap().changes.into_iter();
@@ -237,7 +239,11 @@ fn large_values_end_the_feed_but_not_the_events() {
     let mut state = state(4000);
     (0..5).for_each(|n| set(&mut state, "/a", &[n; 700]));
     assert_eq!(status(&state, 1), Status::Gone);
-    assert_eq!(reconnect(&state, &[], &recursive("/a")).len(), 6);
+    assert_eq!(
+        reconnect(&state, &[], &recursive("/a")),
+        ["6 NodeDataChanged /a", "1 reply"]
+    );
+    assert!(state.change_buffer.is_complete("/a", Zxid(1)));
     let body = ask(&state, &[], Zxid(4), &[], 1 << 20);
     let changes = FeedReply::decode(&body).unwrap().changes.into_iter();
     let data: Vec<_> = changes.map(|it| it.node.unwrap().data.unwrap()).collect();
@@ -464,4 +470,25 @@ fn neither_an_open_parent_nor_a_new_node_reveals_deleted_data() {
             |ids: &[Id]| String::from_utf8_lossy(&serve(&state, ids, &request)).contains("value");
         assert!(sees(&[owner()]) && !sees(&[]), "{is_recreated}");
     }
+}
+
+#[test]
+fn a_node_that_exists_again_is_reported_as_created_before_its_children() {
+    let mut state = state(1 << 20);
+    delete(&mut state, "/a");
+    create(&mut state, node("/a"), 0);
+    create(&mut state, node("/a/b"), 0);
+    set(&mut state, "/a", b"");
+    assert_eq!(
+        reconnect(&state, &[], &recursive("/")),
+        ["3 NodeCreated /a", "4 NodeCreated /a/b", "1 reply"]
+    );
+    let with_data_watch = SetWatches {
+        data: vec!["/a".into()],
+        ..recursive("/")
+    };
+    assert_eq!(
+        reconnect(&state, &[], &with_data_watch)[0],
+        "3 NodeDataChanged /a"
+    );
 }

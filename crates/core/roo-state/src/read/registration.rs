@@ -18,6 +18,7 @@ use roo_proto::reply::{self, EventType};
 use roo_proto::request::SetWatches;
 
 use super::feed::{MAX_WORK_PER_STEP, work_of_change};
+use super::missed_events::MissedEvents;
 use super::past_access::PastAccess;
 use super::{Reader, set_watches};
 use crate::acl_table::AclId;
@@ -41,6 +42,7 @@ pub struct Registration {
     /// The number of watches, of all kinds, that the registration phase has processed. That phase
     /// follows the replay.
     registered: usize,
+    missed: MissedEvents,
     triggered: Triggered,
     /// Whether the client may have missed events that are no longer in the change buffer.
     pub has_gap: bool,
@@ -59,6 +61,7 @@ impl Registration {
             backlog: 0,
             is_catching_up: false,
             registered: 0,
+            missed: MissedEvents::default(),
             triggered: Triggered::default(),
             has_gap: false,
             work: 0,
@@ -78,7 +81,7 @@ impl Registration {
     /// The heap memory of this registration in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        self.triggered.modes.allocation_size()
+        self.triggered.modes.allocation_size() + self.missed.memory()
     }
 
     /// The zxid for the reply. `client_zxid` is the highest zxid in the connection's handshake and
@@ -197,12 +200,38 @@ impl Registration {
                 if !is_visible {
                     continue;
                 }
-                reply::watch_event(out, entry.zxid, event, path);
-                self.triggered.record(request, path, event);
+                self.missed.add(number, entry.zxid, event, path);
             }
             number += 1;
+            if self.missed.is_full() {
+                self.send_missed(state, reader, request, out);
+            }
         }
+        self.send_missed(state, reader, request, out);
         true
+    }
+
+    fn send_missed(
+        &mut self,
+        state: &State,
+        reader: Reader<'_>,
+        request: &SetWatches<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        for (zxid, mut event, path) in self.missed.take() {
+            // The event also triggers the one-shot watch, and one on data never gets NodeCreated.
+            if event == EventType::NodeCreated && self.triggered.has_data_watch(request, &path) {
+                event = EventType::NodeDataChanged;
+            }
+            self.work += 4 * work_of_change(&path);
+            // If a long replay is sent in parts, a later part has the creation.
+            if event != EventType::NodeDeleted
+                || super::find_listable(state, reader.ids, &path).is_none()
+            {
+                reply::watch_event(out, zxid, event, &path);
+                self.triggered.record(request, &path, event);
+            }
+        }
     }
 }
 
@@ -236,6 +265,12 @@ impl Triggered {
             work += 4 * work_of_change(path);
         }
         work
+    }
+
+    fn has_data_watch(&self, request: &SetWatches<'_>, path: &str) -> bool {
+        let hash = self.hasher.hash_one(path);
+        let found = self.modes.find(hash, |it| path_at(request, it.0) == path);
+        found.is_some_and(|it| (it.0 as usize) < request.data.len())
     }
 
     fn record(&mut self, request: &SetWatches<'_>, path: &str, event: EventType) {
