@@ -68,6 +68,15 @@ impl AppState {
         // The permit is held until memory is reserved for the response. Acquiring it can't fail,
         // because the semaphore is never closed.
         let permit = Arc::clone(&self.command_permits).acquire_owned().await;
+        // As in Apache ZooKeeper, whose users probe this with `curl --fail`.
+        if Command::on_admin_port(&name).is_some_and(|it| it.name() == "monitor")
+            && !backend.admin.is_serving()
+        {
+            return error_page(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                roo_server::admin::NOT_SERVING,
+            );
+        }
         let admin = Arc::clone(&backend.admin);
         let work =
             spawn_blocking_with_permit(permit, move || match Command::on_admin_port(&name) {

@@ -10,6 +10,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use hyper::StatusCode;
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
+use roo_server::admin::command::Command;
 use rustix::system::uname;
 
 use super::listener::Caller;
@@ -47,13 +48,32 @@ pub(super) async fn guard(
     }
     // Compat: C-218 Apache's AdminServer checks neither the origin nor the host.
     // HTTPS needs no `Host` check, because browsers verify the name against the certificate.
-    let checks_host = exemption != Exemption::AnyHost && !caller.uses_tls;
+    let checks_host = exemption != Exemption::AnyHost
+        && !caller.uses_tls
+        && !is_probe(&state, request.uri().path());
     if checks_host && has_foreign_host(headers, |name| is_allowed_host(&state, name)) {
         let text = "This server doesn't know the host name in the request. Use localhost or an IP \
                     address, or add the name to admin.allowedHosts.";
         return error_page(StatusCode::FORBIDDEN, text);
     }
     next.run(request).await
+}
+
+/// Whether a path is that of a command for health checks, which show no more than the metrics do.
+fn is_probe(state: &AppState, path: &str) -> bool {
+    const PROBES: [&str; 6] = [
+        "ruok",
+        "is_read_only",
+        "server_stats",
+        "leader",
+        "monitor",
+        "zabstate",
+    ];
+    let name = path
+        .strip_prefix(state.config.command_url.trim_end_matches('/'))
+        .and_then(|it| it.strip_prefix('/'));
+    name.and_then(Command::on_admin_port)
+        .is_some_and(|it| PROBES.contains(&it.name()))
 }
 
 /// The request's `Origin` header, if `admin.api.allowedOrigins` lists it.

@@ -70,10 +70,13 @@ impl Admin {
             // Compat: C-143 Apache omits the version here. It lets our tools recognise RooKeeper
             // without sending a word that Apache doesn't know.
             FourLetterWord::Srvr => format!("{NOT_SERVING}\nServer version: {VERSION}\n"),
-            // Compat: C-143 Apache sends only the "not serving" line. We append the output that
-            // needs no quorum.
-            FourLetterWord::Mntr | FourLetterWord::Conf | FourLetterWord::Dirs => {
-                format!("{NOT_SERVING}\n{}", text(self))
+            // Compat: C-143 our own metrics say why there is no leader. Probes only look for Apache's.
+            FourLetterWord::Mntr => {
+                let own: String = text(self)
+                    .split_inclusive('\n')
+                    .filter(|it| it.starts_with("zk_roo_"))
+                    .collect();
+                format!("{NOT_SERVING}\n{own}")
             }
             _ => format!("{NOT_SERVING}\n"),
         }
