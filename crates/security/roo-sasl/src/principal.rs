@@ -10,7 +10,7 @@
 //! parentheses, the `sed`-style substitution is applied. `DEFAULT` takes the first component if the
 //! realm is the server's own.
 
-use regex_lite::{Captures, Regex};
+use fancy_regex::{Captures, Regex};
 use thiserror::Error;
 
 /// Why rules can't be used.
@@ -169,8 +169,16 @@ impl Pattern {
             _ => components.get(number - 1).copied().unwrap_or_default(),
         };
         let text: String = expand_template(&self.format, value);
-        if !self.condition.as_ref().is_none_or(|it| it.is_match(&text)) {
-            return None;
+        // If a pattern takes too long, no later rule may apply instead. A result with `@` keeps the principal.
+        let unchanged = || Some("@".to_owned());
+        match self
+            .condition
+            .as_ref()
+            .map(|it| it.is_match(&text).map_err(drop))
+        {
+            Some(Ok(false)) => return None,
+            Some(Err(())) => return unchanged(),
+            None | Some(Ok(true)) => {}
         }
         let Some(replacement) = &self.replacement else {
             return Some(text);
@@ -186,12 +194,10 @@ impl Pattern {
             replacement.to.iter().map(part).collect::<String>()
         };
         let max_replacements = usize::from(!replacement.is_global);
-        Some(
-            replacement
-                .from
-                .replacen(&text, max_replacements, substitute)
-                .into_owned(),
-        )
+        replacement
+            .from
+            .try_replacen(&text, max_replacements, substitute)
+            .map_or_else(|_| unchanged(), |it| Some(it.into_owned()))
     }
 }
 
@@ -254,6 +260,8 @@ mod tests {
 
     #[test]
     fn rules_change_the_first_component() {
+        let look_ahead = |principal| name("RULE:[1:$1]s/^(?!zk).*$/db/", "realm", principal);
+        assert_eq!(["zk1@X", "bob@X"].map(look_ahead), ["zk1", "db"]);
         let rules = "RULE:[2:$1](bob)s/.*/robert/ DEFAULT";
         let robert = name(rules, "", "bob/host1.example.com@EXAMPLE.COM");
         assert_eq!(robert, "robert/host1.example.com@EXAMPLE.COM");

@@ -34,6 +34,23 @@ pub fn path(location: &str, property: Property<'_>) -> Result<PathBuf, String> {
     })
 }
 
+/// The file that the option `keyTab` names. It may begin with the keytab's type, or be a URL.
+#[must_use]
+pub fn keytab_path(name: &str) -> &str {
+    let is_file = |kind: &str| {
+        ["FILE", "WRFILE", "ANY"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(kind))
+    };
+    match name.split_once(':') {
+        Some((kind, path)) if is_file(kind) => path
+            .strip_prefix("//")
+            .filter(|it| it.starts_with('/'))
+            .unwrap_or(path),
+        _ => name,
+    }
+}
+
 /// The value of a standard Java system property such as `user.home`; `None` for those that aren't
 /// emulated. `variable` looks up an environment variable.
 #[must_use]

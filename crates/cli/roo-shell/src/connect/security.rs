@@ -17,6 +17,9 @@ use crate::terminal;
 
 /// The variable whose Java flags zkCli.sh passes to its client.
 const JAVA_FLAGS: &str = "CLIENT_JVMFLAGS";
+
+/// The flags that Apache's scripts pass to both servers and clients. They come last, so they take precedence.
+const SHARED_JAVA_FLAGS: &str = "JVMFLAGS";
 const CONFIGURATION_VARIABLE: &str = "ROO_CLIENT_CONFIGURATION";
 /// Pairs of an environment variable and the key of the setting that it provides.
 pub(crate) const VARIABLES: [(&str, &str); 10] = [
@@ -36,6 +39,9 @@ pub(crate) const VARIABLES: [(&str, &str); 10] = [
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Security")]
 pub struct SecurityArguments {
+    /// Whether this is `zkCli.sh`, which also reads `JVMFLAGS`.
+    #[arg(skip)]
+    pub is_zkcli: bool,
     /// Connect with TLS, and verify the server's certificate [default: $ROO_TLS]
     #[arg(long)]
     pub tls: bool,
@@ -95,6 +101,7 @@ impl SecurityArguments {
     /// Fills in unset options from `global_options`, those given before the subcommand's name.
     pub(crate) fn merge(self, global_options: &Self) -> Self {
         let Self {
+            is_zkcli,
             tls,
             ca,
             cert,
@@ -105,6 +112,7 @@ impl SecurityArguments {
             client_configuration,
         } = global_options.clone();
         Self {
+            is_zkcli: self.is_zkcli || is_zkcli,
             tls: self.tls || tls,
             ca: self.ca.or(ca),
             cert: self.cert.or(cert),
@@ -166,8 +174,9 @@ impl SecurityArguments {
 
     fn settings(&self, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
-        if let Some(flags) = variable(JAVA_FLAGS) {
-            settings.read_java_flags(&flags)?;
+        let shared_flags = variable(SHARED_JAVA_FLAGS).filter(|_| self.is_zkcli);
+        for flags in variable(JAVA_FLAGS).iter().chain(&shared_flags) {
+            settings.read_java_flags(flags)?;
         }
         let file = variable(CONFIGURATION_VARIABLE).map(PathBuf::from);
         if let Some(file) = self.client_configuration.clone().or(file) {
@@ -451,7 +460,9 @@ impl Settings {
             |name| option(name).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let login = if is_enabled("useKeyTab") {
             match (option("keyTab"), option("principal")) {
-                (Some(file), Some(principal)) => Login::kerberos_keytab(file, principal),
+                (Some(file), Some(principal)) => {
+                    Login::kerberos_keytab(jaas_location::keytab_path(file), principal)
+                }
                 _ => {
                     let text = format_args!("the section {section} needs keyTab and principal");
                     return Err(invalid(&text));

@@ -39,7 +39,7 @@ impl Settings {
             return Err(format!("{name:?} isn't the name of a principal"));
         };
         let path = option("keyTab").map_or(DEFAULT_KEYTAB, String::as_str);
-        let path = path.strip_prefix("FILE:").unwrap_or(path);
+        let path = crate::jaas_location::keytab_path(path);
         let keytab = PathBuf::from(path);
         let file = (self.env.read)(&keytab);
         let file = file.map_err(|error| format!("cannot read the keytab {path}: {error}"))?;
@@ -129,7 +129,9 @@ mod tests {
             login(&options).map(|login| login.principal.to_string())
         };
         for name in ["zk/a@X", "zk/a", "zk/_HOST@X", "zk/_HOST"] {
-            assert_eq!(from("FILE:/zk a@X", name).unwrap(), "zk/a@X");
+            for keytab in ["FILE:/zk a@X", "file:///zk a@X", "WRFILE:/zk a@X"] {
+                assert_eq!(from(keytab, name).unwrap(), "zk/a@X");
+            }
         }
         let fails = |keytab, principal, expected: &str| {
             let error = from(keytab, principal).unwrap_err();
