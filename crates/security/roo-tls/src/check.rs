@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 
 use crate::certificate::parse;
 use crate::error::{TlsError, Warning};
@@ -64,6 +65,59 @@ pub fn check(
         refusal,
         warnings,
     })
+}
+
+/// Describes the certificates in a server's stores with properties that Java accepts, but that make our
+/// handshakes fail. Clients and their intermediate CAs may have more.
+///
+/// # Errors
+/// When a file can't be used.
+pub fn unsupported_certificates(settings: &TlsSettings) -> Result<Vec<String>, TlsError> {
+    let (files, mut found) = (Files::read(settings, Side::Server)?, Vec::new());
+    for file in files.key_store.iter().chain(&files.trust_store) {
+        let store = store::read(file)?;
+        for certificate in store
+            .keys
+            .iter()
+            .flat_map(|it| &it.certificates)
+            .chain(&store.trusted)
+        {
+            if let Some(property) = unsupported_property(certificate) {
+                found.push(format!("{} has {property}", subject(certificate)?));
+            }
+        }
+    }
+    found.sort();
+    found.dedup();
+    Ok(found)
+}
+
+fn unsupported_property(certificate: &CertificateDer<'_>) -> Option<&'static str> {
+    let certificate = parse(certificate).ok()?;
+    if certificate.public_key().algorithm.algorithm
+        == x509_parser::oid_registry::OID_PKCS1_RSASSAPSS
+    {
+        return Some("an RSA-PSS key");
+    }
+    certificate
+        .extensions()
+        .iter()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::PolicyConstraints(_) if extension.critical => {
+                Some("critical policy constraints")
+            }
+            ParsedExtension::NameConstraints(it) => {
+                let mut subtrees = it
+                    .permitted_subtrees
+                    .iter()
+                    .chain(&it.excluded_subtrees)
+                    .flatten();
+                subtrees
+                    .any(|it| matches!(it.base, GeneralName::DirectoryName(_)))
+                    .then_some("name constraints on subjects")
+            }
+            _ => None,
+        })
 }
 
 /// The first certificate that hasn't issued another one.

@@ -149,6 +149,7 @@ impl OldConfig {
             Ok(config) => {
                 findings.extend(compatibility_problems(&config));
                 findings.extend(differences(&config));
+                findings.extend(certificate_problems(&config));
                 Some(config)
             }
             Err(why) => {
@@ -208,6 +209,32 @@ impl OldConfig {
             ..connect
         })
     }
+}
+
+/// Warns of the certificates for clients that Java accepts, but RooKeeper doesn't.
+fn certificate_problems(config: &ServerConfig) -> Vec<Finding> {
+    let Some(tls) = &config.client_tls.certificates else {
+        return Vec::new();
+    };
+    let advice =
+        "run `roo cert check` with a certificate of each kind of client; it says what to change";
+    // The stores were readable when the configuration was parsed.
+    let found = roo_tls::unsupported_certificates(tls.settings())
+        .unwrap_or_default()
+        .into_iter();
+    let mut findings = Vec::from_iter(found.map(|it| {
+        warning(
+            format!("the certificate {it}"),
+            "RooKeeper may refuse clients that have it in their chain",
+            advice,
+        )
+    }));
+    findings.push(note(
+        "the clients' own certificates weren't checked",
+        "RooKeeper refuses some that Java accepts, such as those with RSA-PSS keys",
+        advice,
+    ));
+    findings
 }
 
 /// Finds settings that keep Apache and RooKeeper servers from working together in one ensemble.

@@ -110,6 +110,24 @@ fn handshakes_and_checks_give_the_same_reason_in_words() {
             excluded_subtrees: Vec::new(),
         });
     });
+    let by_policy = leaf(&|it| critical(&[2, 5, 29, 36], b"\x30\x03\x80\x01\x00")(it));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &file,
+        format!("{}{}", by_subject.certificates, by_policy.certificates),
+    )
+    .unwrap();
+    let settings = TlsSettings {
+        trust_store: Some(StoreSettings::at(file.path())),
+        ..Default::default()
+    };
+    assert_eq!(
+        crate::unsupported_certificates(&settings).unwrap(),
+        [
+            "CN=Intermediate has name constraints on subjects",
+            "CN=alice has critical policy constraints"
+        ]
+    );
     let for_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
     for (issued, reason) in [
         (sha1, "such as SHA-1"),
