@@ -1,12 +1,21 @@
 #!/bin/sh
-# Apache's script of this name deletes old snapshots and logs. A RooKeeper server does that itself,
-# and knows which of them its backups and the other servers still need.
+# Deletes all but the newest snapshots and their logs: zkCleanup.sh [LOG_DIR [SNAPSHOT_DIR]] -n COUNT
+# The directories default to those in the configuration. The server may be running.
+
+# zookeeper-env.sh and java.env may use features of bash.
+[ -n "$BASH_VERSION" ] || ! command -v bash >/dev/null || exec bash "$0" "$@"
 
 ZOOBINDIR=$(dirname "$(readlink -f "$0")")
 # shellcheck source=packaging/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh"
-if grep -Eqs '^[[:space:]]*autopurge\.purgeInterval[[:space:]]*[=:][[:space:]]*0[[:space:]]*$' "$ZOOCFG"; then
-  echo "$ZOOCFG: autopurge.purgeInterval=0 keeps the server from deleting old files: remove this line" >&2
-  exit 1
-fi
-echo "Nothing to do: the server deletes old snapshots and logs itself, see autopurge.snapRetainCount"
+case $#:$1:$2:$3 in
+  2:-n:*) exec "$ROO" server "$ZOOCFG" --purge "$2" ;;
+  3:*:-n:*) set -- "$1" "$@" ;;
+  4:*:*:-n) ;;
+  *)
+    echo "Usage: $0 [dataLogDir [snapDir]] -n count" >&2
+    exit 1
+    ;;
+esac
+[ -f "$ZOOCFG" ] || ZOOCFG=
+exec "$ROO" server ${ZOOCFG:+"$ZOOCFG"} "-DdataLogDir=$1" "-DdataDir=$2" --purge "$4"

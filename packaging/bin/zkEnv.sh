@@ -2,7 +2,7 @@
 # shellcheck shell=sh
 #
 # ZOOCFGDIR  directory of the configuration; also set by the option --config DIR
-# ZOOCFG     name of the file in it (zoo.cfg)
+# ZOOCFG     name of the file in it (zoo.cfg), or its whole path
 # ROO        the program; by default the one beside the scripts, or else the one in PATH
 #
 # As with Apache's scripts, zookeeper-env.sh and java.env in that directory can set variables such as
@@ -10,24 +10,35 @@
 
 ZOOBINDIR=${ZOOBINDIR:-/usr/share/rookeeper/bin}
 
+export ZOOKEEPER_PREFIX="$ZOOBINDIR/.."
+
 if [ "$1" = --config ] && [ $# -gt 1 ]; then
   ZOOCFGDIR=$2
   shift 2
 fi
 if [ -z "$ZOOCFGDIR" ]; then
-  for ZOOCFGDIR in "$ZOOBINDIR/../conf" /etc/rookeeper /etc/zookeeper; do
+  for ZOOCFGDIR in "$ZOOBINDIR/../conf" "$ZOOBINDIR/../etc/zookeeper" /etc/rookeeper /etc/zookeeper; do
     [ -d "$ZOOCFGDIR" ] && break
   done
 fi
-for file in zookeeper-env.sh java.env; do
-  # shellcheck source=/dev/null
-  [ ! -f "$ZOOCFGDIR/$file" ] || . "$ZOOCFGDIR/$file"
-done
+# shellcheck source=/dev/null
+[ ! -f "$ZOOCFGDIR/zookeeper-env.sh" ] || . "$ZOOCFGDIR/zookeeper-env.sh"
+# java.env sees the whole path, and may replace it.
+case $ZOOCFG in
+  /*) ;;
+  *) ZOOCFG=$ZOOCFGDIR/${ZOOCFG:-zoo.cfg} ;;
+esac
+# shellcheck source=/dev/null
+[ ! -f "$ZOOCFGDIR/java.env" ] || . "$ZOOCFGDIR/java.env"
 # Apache's scripts pass these to Java even if the files don't export them.
 export SERVER_JVMFLAGS JVMFLAGS CLIENT_JVMFLAGS ZOO_DATADIR_AUTOCREATE_DISABLE
 # The files are written for bash. After another shell, the server evaluates them itself.
 [ -z "$BASH_VERSION" ] || export ROO_SOURCED_DIR="$ZOOCFGDIR"
-ZOOCFG=$ZOOCFGDIR/${ZOOCFG:-zoo.cfg}
+
+# Prints a value in the configuration. Editors on Windows end lines with a carriage return.
+setting() {
+  sed -n "s/[[:space:]]*\$//; s/^[[:space:]]*$1[[:space:]]*[=:][[:space:]]*//p" "$ZOOCFG" | tail -n 1
+}
 
 if [ -z "$ROO" ]; then
   ROO=$ZOOBINDIR/roo

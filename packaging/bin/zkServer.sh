@@ -15,6 +15,13 @@ case $2 in
   *) ZOOCFG=$ZOOCFGDIR/$2 ;;
 esac
 
+# In the image, the server makes the default configuration from the container's variables.
+config=$ZOOCFG
+if [ -n "$ROOKEEPER_IN_IMAGE" ] && [ "$(readlink -f "$ZOOCFG")" = /conf/zoo.cfg ]; then
+  config=--container
+  [ -f "$ZOOCFG" ] || ZOOPIDFILE=${ZOOPIDFILE:-${ZOO_DATA_DIR:-/data}/zookeeper_server.pid}
+fi
+
 # Under systemd, the packaged server belongs to its unit.
 if [ "$ZOOCFG" = /etc/rookeeper/zoo.cfg ] && [ -d /run/systemd/system ] &&
   systemctl cat rookeeper.service >/dev/null 2>&1; then
@@ -23,13 +30,8 @@ if [ "$ZOOCFG" = /etc/rookeeper/zoo.cfg ] && [ -d /run/systemd/system ] &&
   esac
 fi
 
-data_dir() {
-  # Editors on Windows end lines with a carriage return.
-  tr -d '\r' <"$ZOOCFG" | sed -n 's/^[[:space:]]*dataDir[[:space:]]*[=:][[:space:]]*//p' | tail -n 1
-}
-
 pid_file() {
-  echo "${ZOOPIDFILE:-$(data_dir)/zookeeper_server.pid}"
+  echo "${ZOOPIDFILE:-$(setting dataDir)/zookeeper_server.pid}"
 }
 
 is_running() {
@@ -47,7 +49,7 @@ start() {
   log_dir=${ZOO_LOG_DIR:-$ZOOBINDIR/../logs}
   mkdir -p "$log_dir" "$(dirname "$pid_file")" || return
   log=$log_dir/zookeeper-$(id -un)-server-$(uname -n).out
-  nohup "$ROO" server "$ZOOCFG" >"$log" 2>&1 </dev/null &
+  nohup "$ROO" server "$config" >"$log" 2>&1 </dev/null &
   echo $! >"$pid_file" || return
   sleep 1
   if is_running "$pid_file"; then
@@ -72,19 +74,22 @@ stop() {
   echo STOPPED
 }
 
+# Tests wait for a line that Apache's server logs at its start.
+export ROOKEEPER_STARTED_BY_SCRIPT=1
+
 case $1 in
   start) start ;;
-  start-foreground) exec "$ROO" server "$ZOOCFG" ;;
+  start-foreground) exec "$ROO" server "$config" ;;
   stop) stop ;;
   restart) stop && start ;;
   status)
     echo "Using config: $ZOOCFG" >&2
-    "$ROO" server "$ZOOCFG" --status || {
+    "$ROO" server "$config" --status || {
       echo "Error contacting service. It is probably not running."
       exit 1
     }
     ;;
-  version) "$ROO" --version ;;
+  version) echo "ZooKeeper, version 3.10.0-rookeeper-$("$ROO" --version | cut -d ' ' -f 2)" ;;
   print-cmd) echo "\"$ROO\" server \"$ZOOCFG\"" ;;
   print-classpath) ;;
   *)

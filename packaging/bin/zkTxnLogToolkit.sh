@@ -1,6 +1,9 @@
 #!/bin/sh
 # Prints a transaction log: zkTxnLogToolkit.sh [-d] FILE
 
+# zookeeper-env.sh and java.env may use features of bash.
+[ -n "$BASH_VERSION" ] || ! command -v bash >/dev/null || exec bash "$0" "$@"
+
 ZOOBINDIR=$(dirname "$(readlink -f "$0")")
 # shellcheck source=packaging/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh"

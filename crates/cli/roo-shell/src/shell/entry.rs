@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use clap::{Args, Command};
 use roo_units::parse_duration;
 
+use super::current_node::cd_command;
 use super::extra::{self, Extra};
 use super::options::{self, ParsedArguments};
 use super::table::Spec;
@@ -101,6 +102,7 @@ and lines that begin with a space.",
 pub(super) fn describe(name: &str) -> Option<Command> {
     match table::find(name) {
         Some(spec) => Some(table::clap_command(spec)),
+        None if name == "cd" => Some(cd_command()),
         None => extra::command(name),
     }
 }
@@ -110,10 +112,13 @@ pub(super) fn overview() -> Vec<(String, String)> {
     let zk = table::SPECS
         .iter()
         .map(|spec| (spec.name.to_owned(), spec.about.to_owned()));
-    let ours = extra::commands().into_iter().map(|command| {
-        let about = command.get_about().map(ToString::to_string);
-        (command.get_name().to_owned(), about.unwrap_or_default())
-    });
+    let ours = extra::commands()
+        .into_iter()
+        .chain([cd_command()])
+        .map(|command| {
+            let about = command.get_about().map(ToString::to_string);
+            (command.get_name().to_owned(), about.unwrap_or_default())
+        });
     let mut all: Vec<(String, String)> = zk.chain(ours).collect();
     all.sort();
     all
@@ -238,7 +243,11 @@ fn is_address(word: &str) -> bool {
 /// without `--server`.
 fn check_words(args: &ParsedArguments) -> Result<()> {
     let spec = args.spec;
-    if spec.positionals_max > 0 && args.positionals.is_empty() && !args.has("?") {
+    if spec.positionals_max > 0
+        && args.positionals.is_empty()
+        && !args.has("?")
+        && spec.name != "ls"
+    {
         return Err(args.usage("no path given"));
     }
     match args.positional(spec.positionals_max) {
@@ -299,6 +308,7 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
             }
             "--zkcli" => {
                 parsing = Parsing::Lenient;
+                connect.security.is_zkcli = true;
                 continue;
             }
             // We always wait for the connection.

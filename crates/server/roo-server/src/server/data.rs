@@ -14,9 +14,11 @@ use roo_peer::secret::SecretConfig;
 use roo_proto::ensemble::{Endpoints, is_wildcard};
 use roo_proto::ids::Zxid;
 use roo_store::data_dir::DataDir;
+use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::overlay_disk::OverlayDisk;
+use roo_store::retention;
 use roo_store::small_file;
 
 use super::StartError;
@@ -147,4 +149,29 @@ pub fn check_data(mut config: ServerConfig) -> Result<CheckedData, StartError> {
         sessions: loaded.state.sessions().len(),
         last: loaded.state.last_zxid(),
     })
+}
+
+/// Deletes all but the `retain` newest snapshots and their logs, and returns the deleted files. The server
+/// may be running.
+///
+/// # Errors
+/// If a file can't be read or removed.
+pub fn purge_data(
+    config: &ServerConfig,
+    retain: usize,
+) -> Result<Vec<std::path::PathBuf>, StartError> {
+    let disk = encryption_keys::disk(config)?;
+
+    let dir = DataDir {
+        snapshots: config.data_dir.join(VERSION_DIR),
+        logs: config.data_log_dir.join(VERSION_DIR),
+        locks: Vec::new(),
+    };
+    Ok(retention::purge(
+        disk.as_ref(),
+        &dir,
+        retain,
+        retention::Exemptions::default(),
+    )?
+    .files)
 }

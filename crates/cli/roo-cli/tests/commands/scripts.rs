@@ -1,0 +1,97 @@
+//! Apache's scripts, as configuration management and cron call them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use roo_testkit::wait::await_true;
+
+use crate::support::process::{Server, configured, roo, standalone};
+use crate::support::{Output, args, file_names};
+
+fn script(dir: &Path, name: &str, line: &str) -> Command {
+    let mut command = Command::new(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../../packaging/bin")
+            .join(name),
+    );
+    command
+        .args(args(line))
+        .env("ROO", roo().get_program())
+        .env("ZOOCFGDIR", dir);
+    command
+}
+
+#[test]
+fn java_env_can_name_the_whole_path_and_a_start_logs_apaches_words() {
+    let dir = configured("");
+    let dir = dir.path();
+    fs::rename(dir.join("zoo.cfg"), dir.join("other.cfg")).unwrap();
+    fs::write(dir.join("java.env"), "ZOOCFG=$ZOOCFGDIR/other.cfg\n").unwrap();
+    let initialize = |line| Output::of(&mut script(dir, "zkServer-initialize.sh", line));
+    initialize("--myid=1").assert_code(0);
+    let server = Server::start(script(dir, "zkServer.sh", "start-foreground"));
+    server.await_log("binding to port");
+    server.session().create("/a", b"").unwrap();
+    server.stop();
+    initialize("--myid 1").assert_code(1);
+    initialize("--force").assert_code(0);
+    let server = Server::start(script(dir, "zkServer.sh", "start-foreground"));
+    assert!(!server.session().exists("/a").unwrap());
+}
+
+#[test]
+fn cleanup_keeps_the_newest_snapshots_of_a_running_server() {
+    let (dir, server) = standalone("autopurge.purgeInterval=0\nsnapCount=4\n");
+    let snapshots = || {
+        file_names(&dir.path().join("data/version-2"))
+            .iter()
+            .filter(|it| it.starts_with("snapshot."))
+            .count()
+    };
+    let mut session = server.session();
+    await_true("there are old snapshots", || {
+        session.set("/", b"x").is_ok() && snapshots() >= 8
+    });
+    Output::of(&mut script(dir.path(), "zkCleanup.sh", "-n 2")).assert_code(2);
+    Output::of(&mut script(dir.path(), "zkCleanup.sh", "-n 3"))
+        .assert_code(0)
+        .assert_out("Removing file");
+    drop(server);
+    assert!((3..8).contains(&snapshots()));
+    assert_eq!(Server::of(dir.path()).session().get("/").unwrap(), b"x");
+}
+
+#[test]
+fn zkcli_logs_in_with_the_jaas_file_in_jvmflags() {
+    let dir =
+        configured("authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n");
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    fs::write(dir.path().join("jaas"), format!(r#"Server {{ {module} user_ann="x"; }}; Client {{ {module} username="ann" password="x"; }};"#)).unwrap();
+    fs::write(
+        dir.path().join("java.env"),
+        "JVMFLAGS=\"-Dzookeeper.snapCount=9 -Djava.security.auth.login.config=$ZOOCFGDIR/jaas\"\n",
+    )
+    .unwrap();
+    let server = Server::of(dir.path());
+    Output::of(&mut script(
+        dir.path(),
+        "zkCli.sh",
+        &format!("-server {} whoami", server.address),
+    ))
+    .assert_out("sasl: ann");
+}
+
+#[test]
+fn a_server_that_is_no_member_and_has_no_client_port_yet_is_alive() {
+    let dir = tempfile::tempdir().unwrap();
+    let ports = roo_testkit::servers::free_ports(2).unwrap();
+    let (file, data) = (dir.path().join("zoo.cfg"), dir.path().display());
+    fs::write(&file, format!("dataDir={data}\nid=3\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nadmin.enableServer=false\nserver.1=127.0.0.1:{};2181\nserver.2=127.0.0.1:{};2182\n", ports[0], ports[1])).unwrap();
+    let probe = || Output::of(roo().arg("server").arg(&file).arg("--alive"));
+    probe().assert_code(1);
+    let server =
+        crate::support::Background::start(script(dir.path(), "zkServer.sh", "start-foreground"));
+    server.await_out("  not listening for clients: clientPort isn't set");
+    probe().assert_code(0);
+}

@@ -1,0 +1,40 @@
+#!/bin/sh
+# Prepares the directories of a server in a new ensemble.
+
+# zookeeper-env.sh and java.env may use features of bash.
+[ -n "$BASH_VERSION" ] || ! command -v bash >/dev/null || exec bash "$0" "$@"
+
+ZOOBINDIR=$(dirname "$(readlink -f "$0")")
+# shellcheck source=packaging/bin/zkEnv.sh
+. "$ZOOBINDIR/zkEnv.sh"
+
+fail() {
+  echo "$1" >&2
+  exit 1
+}
+
+while [ $# -gt 0 ]; do
+  case $1 in
+    --configfile=*) ZOOCFG=${1#*=} ;;
+    --myid=*) MYID=${1#*=} ;;
+    --configfile) ZOOCFG=$2 && shift ;;
+    --myid) MYID=$2 && shift ;;
+    --force) FORCE=1 ;;
+    *) fail "Usage: $0 [--configfile FILE] [--myid N] [--force]" ;;
+  esac
+  shift
+done
+data=$(setting dataDir)
+logs=$(setting dataLogDir)
+[ -n "$data" ] || fail "cannot find dataDir in $ZOOCFG"
+for dir in "$data" "${logs:-$data}"; do
+  [ "$FORCE" = 1 ] || [ ! -d "$dir/version-2" ] || fail "$dir/version-2 already exists; --force deletes its data"
+done
+set -e
+for dir in "$data" "${logs:-$data}"; do
+  # With the files that describe the old data, the server would report a loss.
+  rm -rf "$dir/version-2" "$dir/myid" "$dir/roo.meta" "$dir/roo.dynamic"
+  mkdir -p "$dir/version-2"
+done
+[ -z "$MYID" ] || echo "$MYID" >"$data/myid"
+touch "$data/initialize"
