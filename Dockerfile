@@ -1,5 +1,9 @@
-# `docker build --tag rookeeper:0.3.0 .` compiles the program and makes an image that contains little
-# else. `cargo xtask release` has the program already, and replaces the stage `files` by a directory.
+# `docker build --tag rookeeper:0.3.0 .` compiles the program and makes an image that can replace the
+# official one. With `--build-arg VARIANT=minimal`, it contains little more than the program.
+# `cargo xtask release` has the program already, and replaces the stage `files` by a directory.
+
+ARG VARIANT=full
+ARG SYSTEM=system
 
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src
@@ -9,7 +13,25 @@ RUN cargo xtask release --image-files
 FROM scratch AS files
 COPY --from=build /src/target/release-files.work/image/ /
 
-FROM scratch
+# The tools that probes and start scripts use in the official image.
+FROM docker.io/library/debian:bookworm-slim AS system
+RUN apt-get update && apt-get install --yes --no-install-recommends curl netcat-openbsd procps wget && \
+  rm -r /var/lib/apt/lists && useradd --uid 1000 --home-dir /data zookeeper
+
+FROM ${SYSTEM} AS full
+COPY --from=files /full/ /
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/apache-zookeeper-3.10.0-bin/bin
+ENV ROOKEEPER_IN_IMAGE=1
+WORKDIR /apache-zookeeper-3.10.0-bin
+ENTRYPOINT ["/docker-entrypoint.sh"]
+
+FROM scratch AS minimal
+COPY --from=files /minimal/ /
+ENV PATH=/usr/bin
+USER 1000:1000
+ENTRYPOINT ["/usr/bin/roo"]
+
+FROM ${VARIANT}
 LABEL org.opencontainers.image.title="RooKeeper" \
       org.opencontainers.image.description="A coordination service compatible with Apache ZooKeeper" \
       org.opencontainers.image.version="0.3.0" \
@@ -21,10 +43,8 @@ COPY --from=files --chown=1000:1000 /empty/ /conf/
 COPY --from=files --chown=1000:1000 /empty/ /data/
 COPY --from=files --chown=1000:1000 /empty/ /datalog/
 COPY --from=files --chown=1000:1000 /empty/ /logs/
-ENV PATH=/usr/bin
 # For `roo init` and `roo join`.
 ENV ROO_DIR=/data/ensemble
-USER 1000:1000
 # New data only needs /data. Compose passes an anonymous volume with existing logs on to the next
 # container only if its image declares /datalog, too.
 VOLUME ["/data", "/datalog"]
@@ -33,5 +53,4 @@ EXPOSE 2181 2888 3888 8080
 # others. The start period is for servers that read gigabytes of data.
 HEALTHCHECK --interval=10s --timeout=10s --retries=6 --start-period=1h \
   CMD ["/usr/bin/roo", "server", "--container", "--alive"]
-ENTRYPOINT ["/usr/bin/roo"]
 CMD ["server", "--container"]

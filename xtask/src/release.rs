@@ -142,7 +142,7 @@ fn out_dir() -> PathBuf {
 /// Builds the image with this program, and runs it.
 pub(crate) fn test_image(program: &Path) -> Result<()> {
     let release = Release::for_test(program, "image-test")?;
-    image::build(&release)?;
+    image::build_for_test(&release)?;
     check::image(&release)
 }
 

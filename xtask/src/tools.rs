@@ -151,6 +151,11 @@ pub(crate) static BUILDAH: Tool = Tool {
     check: &["buildah", "--version"],
     source: Source::Debian("buildah ca-certificates"),
 };
+pub(crate) static NETCAT: Tool = Tool {
+    name: "nc",
+    check: &["nc.openbsd", "-h"],
+    source: Source::Debian("netcat-openbsd"),
+};
 pub(crate) static ACTIONLINT: Tool = Tool {
     name: "actionlint",
     check: &["actionlint", "-version"],
@@ -213,6 +218,7 @@ pub(crate) static TOOLS: &[&Tool] = &[
     &HELM,
     &MDBOOK,
     &BUILDAH,
+    &NETCAT,
     &ACTIONLINT,
 ];
 

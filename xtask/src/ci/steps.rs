@@ -170,7 +170,7 @@ pub(super) static STEPS: &[Step] = &[
     step("package", &[&PACKAGING], |_| {
         release::life_cycle::run(&build::program("debug", "roo"))
     }),
-    step("image", &[&BUILDAH], |_| {
+    step("image", &[&BUILDAH, &crate::tools::NETCAT], |_| {
         release::test_image(&build::program("debug", "roo"))
     }),
     // The rounds are short enough for each configuration to have one.

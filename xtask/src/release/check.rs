@@ -74,8 +74,14 @@ pub(super) fn wheel(release: &Release) -> Result<()> {
 
 /// Runs the image's command, and looks at the server with the image's health check and shell.
 pub(super) fn image(release: &Release) -> Result<()> {
+    image::VARIANTS
+        .iter()
+        .try_for_each(|(_, suffix)| image_variant(release, suffix))
+}
+
+fn image_variant(release: &Release, suffix: &str) -> Result<()> {
     let buildah = Buildah(&release.work);
-    let container = buildah.output(&["from", &image::archive(&release.out, ARCH)])?;
+    let container = buildah.output(&["from", &image::archive(&release.out, ARCH, suffix)])?;
     let details: Value = serde_json::from_str(&buildah.output(&["inspect", &container])?)?;
     let config = &details["Docker"]["config"];
     let version = field(&config["Labels"], "org.opencontainers.image.version");
@@ -108,10 +114,22 @@ pub(super) fn image(release: &Release) -> Result<()> {
         .and_then(|text| fs::write(&file, text.replace("127.0.0.1:0", &address)))
         .and_then(|()| inside(&health).status());
     let listed = inside(&["zkCli.sh", "-server", &address, "ls", "/"]).output();
+    let status = inside(&["zkServer.sh", "status"]).status();
+    let probe = format!("echo srvr | nc {}", address.replace(':', " "));
+    let probed = suffix
+        .is_empty()
+        .then(|| inside(&["/docker-entrypoint.sh", "bash", "-c", &probe]).output());
     // On this signal, buildah also ends the server.
     crate::run("kill", &[&server.id().to_string()], &[])?;
     server.wait()?;
+    ensure!(status?.success(), "the image's zkServer.sh fails");
     ensure!(healthy?.success(), "the image's health check fails");
+    ensure!(
+        probed
+            .transpose()?
+            .is_none_or(|it| it.stdout.starts_with(b"Zookeeper version")),
+        "`{probe}` fails in the image"
+    );
     let listed = String::from_utf8(listed?.stdout)?;
     ensure!(
         listed.trim() == "[zookeeper]",

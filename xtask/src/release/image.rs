@@ -1,4 +1,4 @@
-//! The container image, which contains little more than the program.
+//! The container image: one that can replace the official image, and a minimal variant.
 
 use std::env::consts::ARCH;
 use std::fs;
@@ -13,6 +13,12 @@ use crate::{output, root};
 
 /// The architectures of a published image.
 const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
+
+/// The stages of the Dockerfile, and the suffixes of their tags and files.
+pub(super) const VARIANTS: [(&str, &str); 2] = [("full", ""), ("minimal", "-minimal")];
+
+/// The official image's directory of scripts.
+const SCRIPTS: &str = "apache-zookeeper-3.10.0-bin/bin";
 
 /// Files that the C library and other programs look for.
 const SYSTEM: [(&str, &str); 3] = [
@@ -36,17 +42,27 @@ pub(super) fn lay_out(release: &Release) -> Result<()> {
     }
     fs::create_dir_all(dir.join("empty"))?;
     fs::copy(&release.program, files.join("usr/bin/roo"))?;
+    let (full, minimal) = (dir.join("full"), dir.join("minimal"));
+    fs::create_dir_all(minimal.join("etc"))?;
+    fs::create_dir_all(minimal.join("usr/bin"))?;
     // The program of a release has none, but a debug build does.
-    for library in platform::shared_libraries(&release.program)? {
-        let copy = files.join(library.trim_start_matches('/'));
-        fs::create_dir_all(copy.with_file_name(""))?;
-        fs::copy(&library, copy)?;
+    copy_libraries(&release.program, &minimal)?;
+    fs::create_dir_all(full.join(SCRIPTS))?;
+    symlink("/conf", full.join(SCRIPTS).with_file_name("conf"))?;
+    symlink("/logs", full.join(SCRIPTS).with_file_name("logs"))?;
+    fs::copy(
+        root().join("packaging/docker-entrypoint.sh"),
+        full.join("docker-entrypoint.sh"),
+    )?;
+    for script in fs::read_dir(root().join("packaging/bin"))? {
+        let script = script?;
+        fs::copy(script.path(), full.join(SCRIPTS).join(script.file_name()))?;
     }
     for name in ["zkCli.sh", "zkServer.sh"] {
-        symlink("roo", files.join("usr/bin").join(name))?;
+        symlink("roo", minimal.join("usr/bin").join(name))?;
     }
     for (name, content) in SYSTEM {
-        fs::write(files.join(name), content)?;
+        fs::write(minimal.join(name), content)?;
     }
     let authorities = authorities(Path::new(AUTHORITIES))?;
     fs::write(files.join("etc/ssl/certs/ca-certificates.crt"), authorities)?;
@@ -58,30 +74,76 @@ pub(super) fn lay_out(release: &Release) -> Result<()> {
     crate::run("chmod", &["-R", "u=rwX,go=rX", text(&dir)?], &[])
 }
 
+fn copy_libraries(program: &Path, root: &Path) -> Result<()> {
+    for library in platform::shared_libraries(program)? {
+        let copy = root.join(library.trim_start_matches('/'));
+        fs::create_dir_all(copy.with_file_name(""))?;
+        fs::copy(&library, copy)?;
+    }
+    Ok(())
+}
+
+/// Builds the images without a registry: a few programs of this machine stand in for Debian's image.
+pub(super) fn build_for_test(release: &Release) -> Result<()> {
+    let system = release.work.join("system");
+    fs::create_dir_all(system.join("bin"))?;
+    copy_libraries(&release.program, &system)?;
+    for name in [
+        "sh", "bash", "nc", "id", "chown", "setpriv", "dirname", "readlink",
+    ] {
+        let program = Path::new("/bin").join(name);
+        fs::copy(&program, system.join("bin").join(name))?;
+        copy_libraries(&program, &system)?;
+    }
+    let buildah = Buildah(&release.work);
+    let container = buildah.output(&["from", "scratch"])?;
+    buildah.output(&["copy", &container, text(&system)?, "/"])?;
+    buildah.output(&["commit", "--rm", &container, "localhost/stand-in"])?;
+    build_with(release, &["--build-arg=SYSTEM=localhost/stand-in"])
+}
+
 /// The image among the files of a release, as buildah names it.
-pub(super) fn archive(dir: &Path, architecture: &str) -> String {
-    let file = dir.join(format!("rookeeper-{VERSION}-{architecture}-image.tar"));
+pub(super) fn archive(dir: &Path, architecture: &str, suffix: &str) -> String {
+    let file = dir.join(format!(
+        "rookeeper-{VERSION}-{architecture}-image{suffix}.tar"
+    ));
     format!("docker-archive:{}", file.display())
 }
 
-/// Builds the image as an archive for `docker load` and `podman load`.
+/// Builds the images as archives for `docker load` and `podman load`.
 pub(crate) fn build(release: &Release) -> Result<()> {
+    build_with(release, &[])
+}
+
+fn build_with(release: &Release, options: &[&str]) -> Result<()> {
     lay_out(release)?;
     let files = format!("files={}", text(&release.work.join("image"))?);
     let commit = output("git", &["rev-parse", "HEAD"])?;
     let time = jiff::Timestamp::from_second(release.epoch.parse()?)?;
-    let tag = format!("{}:rookeeper:{VERSION}", archive(&release.out, ARCH));
-    Buildah(&release.work).output(&[
-        "build",
-        // OCI's format has no health check.
-        "--format=docker",
-        &format!("--timestamp={}", release.epoch),
-        &format!("--build-context={files}"),
-        &format!("--label=org.opencontainers.image.revision={commit}"),
-        &format!("--label=org.opencontainers.image.created={time}"),
-        &format!("--tag={tag}"),
-        text(&root())?,
-    ])?;
+    for (variant, suffix) in VARIANTS {
+        let tag = format!(
+            "{}:rookeeper:{VERSION}{suffix}",
+            archive(&release.out, ARCH, suffix)
+        );
+        Buildah(&release.work).output(
+            &[
+                &["build"],
+                options,
+                &[
+                    &format!("--build-arg=VARIANT={variant}"),
+                    // OCI's format has no health check.
+                    "--format=docker",
+                    &format!("--timestamp={}", release.epoch),
+                    &format!("--build-context={files}"),
+                    &format!("--label=org.opencontainers.image.revision={commit}"),
+                    &format!("--label=org.opencontainers.image.created={time}"),
+                    &format!("--tag={tag}"),
+                    text(&root())?,
+                ],
+            ]
+            .concat(),
+        )?;
+    }
     Ok(())
 }
 
@@ -97,13 +159,20 @@ pub(super) fn publish(dir: &Path, registry: &str) -> Result<()> {
         fs::remove_dir_all(&work)?;
     }
     let buildah = Buildah(&work);
-    buildah.output(&["manifest", "create", "list"])?;
-    for architecture in ARCHITECTURES {
-        buildah.output(&["manifest", "add", "list", &archive(dir, architecture)])?;
-    }
-    for tag in [VERSION, "latest"] {
-        let name = format!("docker://{}:{tag}", repository(registry));
-        buildah.output(&["manifest", "push", "--all", "--format=v2s2", "list", &name])?;
+    for (variant, suffix) in VARIANTS {
+        buildah.output(&["manifest", "create", variant])?;
+        for architecture in ARCHITECTURES {
+            buildah.output(&[
+                "manifest",
+                "add",
+                variant,
+                &archive(dir, architecture, suffix),
+            ])?;
+        }
+        for tag in [VERSION, "latest"] {
+            let name = format!("docker://{}:{tag}{suffix}", repository(registry));
+            buildah.output(&["manifest", "push", "--all", "--format=v2s2", variant, &name])?;
+        }
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ mod bitnami;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -358,9 +358,16 @@ impl Container {
 
 /// Writes a file that doesn't exist yet.
 fn write_new(path: &Path, text: &str) -> Result<(), ConfigError> {
-    let mut options = OpenOptions::new();
-    let done = options.write(true).create_new(true).open(path);
-    let done = done.and_then(|mut file| file.write_all(text.as_bytes()));
+    // A health check, or the next start after a crash, must not find half of the file.
+    let temporary = path.with_extension("tmp");
+    let done = fs::File::create(&temporary).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        match path.try_exists()? {
+            true => Err(ErrorKind::AlreadyExists.into()),
+            false => fs::rename(&temporary, path),
+        }
+    });
     done.map_err(|error| write_error(path, &error))
 }
 

@@ -11,6 +11,8 @@ use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_status::probe::parse_srvr;
+use roo_store::data_dir::is_in_use;
+use roo_store::disk::OsDisk;
 use serde_json::json;
 
 /// The timeout of Apache's `FourLetterWordMain`. It's longer than that of interactive commands,
@@ -24,6 +26,15 @@ pub(super) fn run(config: &ServerConfig, require_serving: bool, json: bool) -> R
     let (address, is_secure) = match (config.client_address, secure) {
         (Some(address), _) => (address, false),
         (None, Some(address)) => (address, true),
+        // A server that isn't a member yet may only get its port from a reconfiguration.
+        (None, None)
+            if !require_serving && is_in_use(&OsDisk, &config.data_dir).unwrap_or(false) =>
+        {
+            return Output::new(json).result(
+                "The server is running, and has no client port yet.",
+                &json!({ "address": null, "tls": false, "mode": null }),
+            );
+        }
         (None, None) => {
             let problem = "the configuration has no client port";
             return Err(Failure::failed(problem));
