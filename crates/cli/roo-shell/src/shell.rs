@@ -5,6 +5,7 @@
 //! or a script), `Shell::command` (runs one command), `zk` (zkCli's commands), `extra`
 //! (ours).
 
+mod current_node;
 mod entry;
 mod events;
 mod explain;
@@ -45,6 +46,8 @@ pub(super) struct Shell {
     arguments: ConnectArguments,
     client: Option<Client>,
     history: Vec<String>,
+    /// Where relative paths start; `None` if they are errors.
+    current_node: Option<String>,
     print_watches: bool,
     running: RunningCommand,
     /// Whether to print zkCli's error messages.
@@ -78,6 +81,7 @@ impl Shell {
             arguments,
             client: None,
             history: Vec::new(),
+            current_node: None,
             print_watches: true,
             running: RunningCommand::default(),
             for_zkcli: false,
@@ -131,7 +135,10 @@ impl Shell {
         };
         let host = self.arguments.servers();
         let number = self.history.len();
-        format!("[zk: {host}({state}) {number}] ")
+        match self.current_node.as_deref().filter(|it| *it != "/") {
+            Some(node) => format!("[zk: {host}({state}) {number}] {node}> "),
+            None => format!("[zk: {host}({state}) {number}] "),
+        }
     }
 
     /// Runs a line that the user has entered.
@@ -214,6 +221,10 @@ impl Shell {
             self.help(rest)?;
             return Ok(Flow::Continue);
         }
+        let is_zkcli = matches!(self.parsing, Parsing::Lenient);
+        if name == "cd" && !is_zkcli {
+            return self.cd(rest).await.map(|()| Flow::Continue);
+        }
         let spec = table::find(name);
         if spec.is_none() && !extra::is_command(name) {
             if self.for_zkcli {
@@ -234,7 +245,15 @@ impl Shell {
                 self.out.text(&help.to_string())?;
             }
             Some(spec) => {
-                let args = options::read(spec, rest)?;
+                let mut args = options::read(spec, rest)?;
+                if is_zkcli
+                    && name == "create"
+                    && args.has("p")
+                    && !rest.iter().any(|it| it == "--parents")
+                {
+                    return Err(args.usage("zkCli.sh has no -p; use --parents").with_zkcli_message("org.apache.commons.cli.UnrecognizedOptionException: Unrecognized option: -p"));
+                }
+                self.resolve_arguments(&mut args);
                 zk::run(self, args).await?;
             }
             None => extra::run_words(self, words).await?,

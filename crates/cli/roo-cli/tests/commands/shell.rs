@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod commands;
+mod everyday;
 mod trees;
 
 use std::io::Write;

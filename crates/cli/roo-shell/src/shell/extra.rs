@@ -7,6 +7,7 @@
 pub(crate) mod archive;
 pub(crate) mod copy;
 mod du;
+mod edit;
 pub(crate) mod export;
 mod find;
 mod import;
@@ -42,6 +43,12 @@ pub enum Extra {
   roo du /
   roo du --depth 2 --bytes /app")]
     Du(du::DuArguments),
+    /// Change a node's data in $VISUAL or $EDITOR.
+    ///
+    /// If another client changes the node meanwhile, nothing is written, and your version stays in a file.
+    #[command(after_help = "Examples:
+  roo edit /app/config")]
+    Edit(edit::EditArguments),
     /// Copy a node, or with -r a subtree, in one transaction.
     ///
     /// Keeps data and ACLs. Fails without copying anything if the target exists or the subtree does
@@ -100,6 +107,23 @@ pub enum Extra {
     Watch(watch::WatchArguments),
 }
 
+impl Extra {
+    /// The arguments that are paths of nodes.
+    fn paths(&mut self) -> Vec<&mut String> {
+        match self {
+            Self::Tree(it) => vec![&mut it.path],
+            Self::Find(it) => vec![&mut it.path],
+            Self::Du(it) => vec![&mut it.path],
+            Self::Edit(it) => vec![&mut it.path],
+            Self::Export(it) => vec![&mut it.path],
+            Self::Import(it) => vec![&mut it.path],
+            Self::Watch(it) => vec![&mut it.path],
+            Self::Cp(it) => vec![&mut it.from, &mut it.to],
+            Self::Mv(it) => vec![&mut it.from, &mut it.to],
+        }
+    }
+}
+
 /// Our commands as clap commands, with the options that they share.
 pub(super) fn commands() -> Vec<Command> {
     let all = Extra::augment_subcommands(Command::new("roo"));
@@ -130,14 +154,23 @@ pub(super) fn is_command(name: &str) -> bool {
 
 /// Runs a command that was entered in the shell.
 pub(super) async fn run_words(shell: &mut Shell, words: &[String]) -> Result<()> {
-    let parser = Command::new("roo")
+    let mut parser = Command::new("roo")
         .no_binary_name(true)
         .disable_help_subcommand(true)
         .subcommands(commands());
+    for name in ["tree", "du"]
+        .iter()
+        .filter(|_| shell.current_node.is_some())
+    {
+        parser = parser.mut_subcommand(name, |it| it.mut_arg("path", |it| it.default_value(".")));
+    }
     let parsed = parser.try_get_matches_from(words);
     let parsed = parsed.and_then(|matches| Extra::from_arg_matches(&matches));
     match parsed {
-        Ok(extra) => run(shell, extra).await,
+        Ok(mut extra) => {
+            extra.paths().into_iter().for_each(|it| shell.resolve(it));
+            run(shell, extra).await
+        }
         Err(error) if error.exit_code() == 0 => shell.out.text(&error.to_string()),
         Err(error) => Err(Failure::usage(error.to_string().trim_end().to_owned())),
     }
@@ -149,6 +182,7 @@ pub(super) async fn run(shell: &mut Shell, extra: Extra) -> Result<()> {
         Extra::Tree(arguments) => tree::run(shell, &arguments).await,
         Extra::Find(arguments) => find::run(shell, &arguments).await,
         Extra::Du(arguments) => du::run(shell, &arguments).await,
+        Extra::Edit(arguments) => edit::run(shell, &arguments).await,
         Extra::Cp(arguments) => copy::cp(shell, &arguments).await,
         Extra::Mv(arguments) => copy::mv(shell, &arguments).await,
         Extra::Export(arguments) => export::run(shell, &arguments).await,

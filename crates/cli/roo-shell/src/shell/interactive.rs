@@ -42,6 +42,7 @@ pub(super) async fn run(connect: ConnectArguments, json: bool, parsing: Parsing)
     if is_terminal {
         shell = Shell::new(connect, json);
         shell.parsing = parsing;
+        shell.current_node = matches!(parsing, Parsing::Checked).then(|| "/".into());
         code = run_on_terminal(&mut shell).await?;
     } else {
         shell = Shell::for_zkcli(connect, json);
@@ -138,21 +139,22 @@ async fn run_on_terminal(shell: &mut Shell) -> Result<u8> {
         }
         let line = loop {
             tokio::select! {
-                next = input.recv() => match next {
-                    Some(Input::Line(line)) => break line,
-                    Some(Input::Complete(path, reply)) => {
-                        // Completion may have timed out.
-                        let _ = reply.send(children(shell, &path).await);
-                    }
-                    Some(Input::End) | None => return Ok(code),
-                },
-                text = shell.events.next() => {
-                    if shell.print_watches {
-                        // If the terminal has gone, the reading thread will notice.
-                        let _ = printer.print(format!("{}\n", escape_multiline(&text)));
-                    }
-                }
-            }
+                            next = input.recv() => match next {
+                                Some(Input::Line(line)) => break line,
+                                Some(Input::Complete(mut path, reply)) => {
+            shell.resolve(&mut path);
+                                    // Completion may have timed out.
+                                    let _ = reply.send(children(shell, &path).await);
+                                }
+                                Some(Input::End) | None => return Ok(code),
+                            },
+                            text = shell.events.next() => {
+                                if shell.print_watches {
+                                    // If the terminal has gone, the reading thread will notice.
+                                    let _ = printer.print(format!("{}\n", escape_multiline(&text)));
+                                }
+                            }
+                        }
         };
         if line.trim().is_empty() {
             continue;

@@ -143,6 +143,14 @@ const VERSION: OptionSpec = with_value(
     "Only if the node has this version",
 );
 
+const FILE: OptionSpec = with_value(
+    "file",
+    "file",
+    "FILE",
+    "",
+    "Read the data from a file, or with - from standard input",
+);
+
 const DEFAULT_SPEC: Spec = Spec {
     name: "",
     syntax: "",
@@ -245,7 +253,8 @@ pub(super) const SPECS: &[Spec] = &[
                 "Delete the node when it has no children and has not changed for this long",
             ),
             flag("base64", "base64", "", "The data is base64"),
-            flag("parents", "parents", "", "Create missing parents"),
+            flag("p", "parents", "", "Create missing parents"),
+            FILE,
         ],
         about: "Create a node",
         details: "Prints `Created PATH` on standard error. An ACL is a list SCHEME:ID:PERMS,... with the permissions c(reate), d(elete), r(ead), w(rite) and a(dmin).",
@@ -268,13 +277,16 @@ pub(super) const SPECS: &[Spec] = &[
     Spec {
         name: "deleteall",
         syntax: "path [-b batch size]",
-        options: &[with_value(
-            "b",
-            "batch",
-            "COUNT",
-            "batch size",
-            "Delete this many nodes per transaction [default: 1000]",
-        )],
+        options: &[
+            with_value(
+                "b",
+                "batch",
+                "COUNT",
+                "batch size",
+                "Delete this many nodes per transaction [default: 1000]",
+            ),
+            flag("dry-run", "dry-run", "", "Only list the nodes"),
+        ],
         about: "Delete a node and everything below it",
         details: "Children are deleted before their parents. If it fails halfway, the error says how many nodes are gone, and the exit code is 5.",
         examples: "  roo deleteall /app/old",
@@ -514,6 +526,7 @@ pub(super) const SPECS: &[Spec] = &[
                 "Supply data in base64 format",
                 "The data is base64",
             ),
+            FILE,
         ],
         lists_options: true,
         about: "Change a node's data",

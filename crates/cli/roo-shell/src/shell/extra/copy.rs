@@ -15,9 +15,9 @@ use crate::terminal::and_more;
 #[derive(Args, Debug)]
 pub struct CpArguments {
     /// Node to copy
-    from: String,
+    pub(super) from: String,
     /// New node; it must not exist, but its parent must
-    to: String,
+    pub(super) to: String,
     /// Also copy everything below it
     #[arg(long, short)]
     recursive: bool,
@@ -30,9 +30,9 @@ pub struct CpArguments {
 #[derive(Args, Debug)]
 pub struct MvArguments {
     /// Node to move, with everything below it
-    from: String,
+    pub(super) from: String,
     /// New node; it must not exist, but its parent must
-    to: String,
+    pub(super) to: String,
 }
 
 pub(super) async fn cp(shell: &mut Shell, arguments: &CpArguments) -> Result<()> {

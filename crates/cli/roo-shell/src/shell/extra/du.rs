@@ -15,7 +15,7 @@ use crate::shell::Shell;
 pub struct DuArguments {
     /// Top node of the subtree
     #[arg(default_value = "/")]
-    path: String,
+    pub(super) path: String,
     /// List this many levels below it
     #[arg(long, short = 'd', value_name = "LEVELS", default_value_t = 1)]
     depth: usize,

@@ -25,7 +25,7 @@ use crate::terminal;
 #[derive(Args, Debug)]
 pub struct ExportArguments {
     /// Node to export, with everything below it
-    path: String,
+    pub(super) path: String,
     /// File, or directory if it ends with /, or - for standard output
     target: String,
     /// Replace an existing file (a directory must be new or empty)

@@ -18,7 +18,7 @@ use crate::shell::format;
 #[derive(Args, Debug)]
 pub struct FindArguments {
     /// Search this node and everything below it
-    path: String,
+    pub(super) path: String,
     /// The name matches this pattern: * is any text, ? any character
     #[arg(long, value_name = "PATTERN")]
     name: Option<String>,

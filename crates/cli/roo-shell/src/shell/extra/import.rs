@@ -26,7 +26,7 @@ pub struct ImportArguments {
     /// File or directory written by `roo export`, or - for standard input
     source: String,
     /// Node to import to; missing parents are created
-    path: String,
+    pub(super) path: String,
     /// Only show what would be done
     #[arg(long)]
     dry_run: bool,

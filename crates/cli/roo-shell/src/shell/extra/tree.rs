@@ -16,7 +16,7 @@ use crate::shell::format;
 pub struct TreeArguments {
     /// Top node of the subtree
     #[arg(default_value = "/")]
-    path: String,
+    pub(super) path: String,
     /// Show at most this many levels below it
     #[arg(long, short = 'L', value_name = "LEVELS")]
     depth: Option<usize>,

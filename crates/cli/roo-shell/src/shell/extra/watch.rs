@@ -23,7 +23,7 @@ const POSITION_INTERVAL: Duration = Duration::from_secs(15);
 #[derive(Args, Debug)]
 pub struct WatchArguments {
     /// Node to watch; it does not have to exist yet
-    path: String,
+    pub(super) path: String,
     /// Watch only the node itself and its list of children, not everything below it
     #[arg(long)]
     node: bool,

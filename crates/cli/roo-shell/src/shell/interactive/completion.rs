@@ -56,16 +56,21 @@ fn candidates(
         with_prefix(names.chain(help).collect())
     } else if word.starts_with('-') {
         with_prefix(entry::describe(&name).map(options).unwrap_or_default())
-    } else if word.starts_with('/') {
+    } else if word.starts_with('/') || word_index == 1 {
         let (parent, prefix) = match word.rsplit_once('/') {
             Some(("", prefix)) => ("/", prefix),
             Some((parent, prefix)) => (parent, prefix),
-            None => ("/", ""),
+            None => (".", word.as_str()),
         };
         let names = children(parent);
         let matching = names.into_iter().filter(|name| name.starts_with(prefix));
         matching
-            .map(|name| (line::quoted(&path::join(parent, &name)), name))
+            .map(|name| {
+                (
+                    line::quoted(path::join(parent, &name).trim_start_matches("./")),
+                    name,
+                )
+            })
             .collect()
     } else {
         Vec::new()

@@ -1,5 +1,6 @@
 //! zkCli's commands that change nodes: `create`, `set`, `setAcl`, `delete` and `deleteall`.
 
+use std::io::{self, Read};
 use std::time::Duration;
 
 use roo_client::subtree::{self, Atomicity, Change, Listing};
@@ -23,12 +24,8 @@ const TTL_MAX: i64 = (1 << 40) - 1;
 pub(super) async fn create(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
     let path = args.path()?;
     let kind = kind(&args)?;
-    let data = match (args.positional(1), args.has("base64")) {
-        (Some(text), true) => Some(decoded(text)?),
-        (Some(text), false) => Some(text.as_bytes().to_vec()),
-        (None, _) => None,
-    };
-    let acl = match args.positional(2) {
+    let data = data(shell, &args, "base64")?;
+    let acl = match args.positional(if args.has("file") { 1 } else { 2 }) {
         Some(text) => acl::parse(shell, text)?,
         None => acls::open(),
     };
@@ -42,7 +39,7 @@ pub(super) async fn create(shell: &mut Shell, args: ParsedArguments) -> Result<(
         return Err(Failure::failed("Acl is not valid : null"));
     }
     let client = shell.client()?;
-    if args.has("parents") {
+    if args.has("p") {
         let outcome = client.create_parents(path).await;
         outcome.map_err(node_failure)?;
     }
@@ -128,19 +125,49 @@ fn kind(args: &ParsedArguments) -> Result<NodeKind> {
     })
 }
 
+/// The data in the second argument or in `--file`. `base64` is the option that says that it's encoded.
+fn data(shell: &Shell, args: &ParsedArguments, base64: &str) -> Result<Option<Vec<u8>>> {
+    let bytes = match (args.value("file"), args.positional(1)) {
+        (Some(_), _) if args.positionals.len() >= args.spec.positionals_max => {
+            return Err(args.usage("give either data or --file"));
+        }
+        (Some("-"), _) if !shell.history.is_empty() => {
+            return Err(args.usage("the shell reads its commands from standard input"));
+        }
+        (Some(file), _) => read_data(file)
+            .map_err(|error| Failure::failed(format!("cannot read {file}: {error}")))?,
+        (None, Some(text)) => text.into(),
+        (None, None) => return Ok(None),
+    };
+    if args.has(base64) {
+        return decoded(&String::from_utf8_lossy(&bytes).replace('\n', "")).map(Some);
+    }
+    Ok(Some(bytes))
+}
+
+fn read_data(file: &str) -> io::Result<Vec<u8>> {
+    /// No server accepts this much, and the file may be endless.
+    const MAX_BYTES: u64 = 256 << 20;
+    let source: Box<dyn Read> = match file {
+        "-" => Box::new(io::stdin()),
+        _ => Box::new(std::fs::File::open(file)?),
+    };
+    let (mut limited, mut bytes) = (source.take(MAX_BYTES), Vec::new());
+    limited.read_to_end(&mut bytes)?;
+    if limited.limit() == 0 {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(bytes)
+}
+
 fn decoded(text: &str) -> Result<Vec<u8>> {
     format::from_base64(text)
         .map_err(|error| Failure::usage(format!("the data is not valid base64: {error}")))
 }
 
 pub(super) async fn set(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
-    let (Some(path), Some(text)) = (args.positional(0), args.positional(1)) else {
+    let (Some(path), Some(data)) = (args.positional(0), data(shell, &args, "b")?) else {
         return Err(args.usage("expected a path and data"));
-    };
-    let data = if args.has("b") {
-        decoded(text)?
-    } else {
-        text.as_bytes().to_vec()
     };
     let version = super::version(&args)?;
     check_path(path)?;
@@ -265,6 +292,20 @@ pub(super) async fn delete_all(shell: &mut Shell, args: ParsedArguments) -> Resu
     let client = shell.client()?;
     let tree = Listing::read(&client, path, usize::MAX).await;
     let mut paths = tree.paths().map_err(node_failure)?;
+    if args.has("dry-run") {
+        paths.sort_unstable();
+        shell.out.result(
+            paths.join("\n"),
+            &json!({ "paths": paths, "nodes": paths.len() }),
+        )?;
+        if !shell.out.json {
+            shell.out.note(format!(
+                "{} would be deleted",
+                roo_units::count(paths.len(), "node")
+            ));
+        }
+        return Ok(());
+    }
     paths.sort_by_key(|path| subtree::depth(path));
     let version = Version::Any;
     let deletions = paths.iter().rev();
