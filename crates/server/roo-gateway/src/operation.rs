@@ -31,17 +31,30 @@ const ATTEMPTS_MAX: usize = 8;
 /// A request that has exactly one reply. An unnamed `String` is the node's path. With `sync`, the
 /// server catches up with its leader first.
 pub(crate) enum Operation {
-    Get { path: String, sync: bool },
+    Get {
+        path: String,
+        sync: bool,
+    },
     Exists(String),
-    Children { page: Page, sync: bool },
+    Children {
+        page: Page,
+        sync: bool,
+    },
     Create(Create),
     CreateWithParents(Create),
     Set(Set),
     SetIf(String, Bytes, Revision),
-    SetOrCreate(String, Bytes),
+    SetOrCreate {
+        path: String,
+        data: Bytes,
+        with_parents: bool,
+    },
     Delete(String, Version),
     DeleteIf(String, Revision),
-    DeleteRecursive { path: String, limit: u32 },
+    DeleteRecursive {
+        path: String,
+        limit: u32,
+    },
     GetAcl(String),
     SetAcl(String, Vec<Acl>, Version),
     SetAclIf(String, Vec<Acl>, Revision),
@@ -186,7 +199,11 @@ impl Operation {
                 let stat = client.set_if(&path, data, revision).await?;
                 Outcome::DataSet(path, stat)
             }
-            Self::SetOrCreate(path, data) => set_or_create(client, path, &data).await?,
+            Self::SetOrCreate {
+                path,
+                data,
+                with_parents,
+            } => set_or_create(client, path, &data, with_parents).await?,
             Self::Delete(path, version) => {
                 client.delete(&path, version).await?;
                 Outcome::Done
@@ -243,12 +260,20 @@ fn add_change(multi: Multi, change: Change) -> Multi {
     }
 }
 
-async fn set_or_create(client: &Client, path: String, data: &[u8]) -> Result<Outcome, Problem> {
+async fn set_or_create(
+    client: &Client,
+    path: String,
+    data: &[u8],
+    with_parents: bool,
+) -> Result<Outcome, Problem> {
     for _ in 0..ATTEMPTS_MAX {
         match client.set(&path, data, Version::Any).await {
             Ok(stat) => return Ok(Outcome::DataSet(path, stat)),
             Err(error) if *error.kind() == ErrorKind::NoNode => {}
             Err(error) => return Err(error.into()),
+        }
+        if with_parents {
+            client.create_parents(&path).await?;
         }
         match client.create(&path, data, NodeKind::Persistent).await {
             Ok(new) => return Ok(Outcome::Created(new.path, new.stat)),

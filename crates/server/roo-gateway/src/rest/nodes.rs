@@ -89,6 +89,7 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
         ("path" = String, Path, description = "The node's path, without the first slash"),
         ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
         ("If-None-Match" = Option<String>, Header, description = "* if the node mustn't exist"),
+        ("parents" = Option<bool>, Query, description = "Create missing parents, too"),
     ),
     request_body(content(
         (NewData = "application/json"),
@@ -109,10 +110,23 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
     } else {
         call.body.clone()
     };
-    let path = call.path.clone();
+    let (path, with_parents) = (call.path.clone(), call.query.flag("parents")?);
+    let create = if with_parents {
+        Operation::CreateWithParents
+    } else {
+        Operation::Create
+    };
     let conditional = match conditions {
-        (None, None) => return call.execute(Operation::SetOrCreate(path, data)).await,
-        (None, Some(Condition::Any)) => Operation::Create(Create::new(
+        (None, None) => {
+            return call
+                .execute(Operation::SetOrCreate {
+                    path,
+                    data,
+                    with_parents,
+                })
+                .await;
+        }
+        (None, Some(Condition::Any)) => create(Create::new(
             path,
             Some(data),
             NodeKind::Persistent,

@@ -758,3 +758,17 @@ fn passwords_cannot_be_guessed() {
     let opened = Socket::open(&server).call(&json!({"login": "ann:right"}));
     assert!(opened["error"].is_null() && began.elapsed() >= 2 * DELAY);
 }
+
+#[test]
+fn put_creates_parents_if_asked() {
+    let server = Server::start(|_| {});
+    let put = |query| {
+        server
+            .send("PUT", &format!("/v1/nodes/a/b{query}"), "", b"x")
+            .status
+    };
+    assert_eq!(
+        ["", "?parents=true", "?parents=true"].map(put),
+        [404, 201, 200]
+    );
+}
