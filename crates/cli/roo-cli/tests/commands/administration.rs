@@ -41,7 +41,7 @@ fn operators_see_and_end_connections_and_sessions_of_the_whole_ensemble() {
     let session = found.unwrap_or_else(|| panic!("{sessions:?}"));
     assert_eq!(
         (&session["ephemerals"], &session["address"]),
-        (&1.into(), &address.into())
+        (&2.into(), &address.into())
     );
     let list = run(hosts[0], &["session", "list"]);
     list.assert_out(id).assert_out("ephemerals");

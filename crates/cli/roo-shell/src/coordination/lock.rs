@@ -2,6 +2,7 @@
 
 use roo_client::Client;
 use roo_client::recipes::{ContenderOptions, Lock, LockGuard};
+use roo_client::recipes::{Layout, block_kazoo};
 
 use super::contender::{self, ContenderArguments};
 use super::program;
@@ -30,15 +31,24 @@ async fn run_with_lock(
     signals: &mut Signals,
 ) -> Result<()> {
     let path = &arguments.path;
-    let options = ContenderOptions {
-        identifier: arguments.id.clone().into(),
-        ..ContenderOptions::default()
-    };
-    let lock = Lock::with_options(client, path, options);
     if arguments.list {
         return contender::list(client, path, arguments.json).await;
     }
-    let guard = acquire(&lock, arguments, signals).await?;
+    let label = format!("lock {}", path.escape_debug());
+    let may_wait = !supervisor::is_zero_timeout(arguments.timeout);
+    let acquired = super::wait_interruptibly(
+        &label,
+        arguments.timeout.filter(|_| may_wait),
+        signals,
+        acquire(client, arguments, may_wait),
+    )
+    .await?;
+    let guard = acquired.ok_or_else(|| {
+        Failure::new(
+            Exit::TimedOut,
+            format!("{label}: another client holds the lock"),
+        )
+    })?;
     let node = &guard.path();
     let environment =
         supervisor::fencing_environment(arguments.fencing_env.as_ref(), guard.fencing_token());
@@ -50,17 +60,32 @@ async fn run_with_lock(
     exit_with(program::exit_code(status))
 }
 
+/// Takes the lock with Curator's names, or with kazoo's if a client with those has got past us. `None` if
+/// the lock is taken, and this may not wait.
 async fn acquire(
-    lock: &Lock,
+    client: &Client,
     arguments: &ContenderArguments,
-    signals: &mut Signals,
-) -> Result<LockGuard> {
-    let label = format!("lock {}", arguments.path.escape_debug());
-    if supervisor::is_zero_timeout(arguments.timeout) {
-        let acquired = super::wait_interruptibly(&label, None, signals, lock.try_acquire()).await?;
-        let text = format!("{label}: another client holds the lock");
-        return acquired.ok_or_else(|| Failure::new(Exit::TimedOut, text));
+    may_wait: bool,
+) -> roo_client::Result<Option<LockGuard>> {
+    let take = async |layout| {
+        let options = ContenderOptions {
+            identifier: arguments.id.clone().into(),
+            layout,
+            ..ContenderOptions::default()
+        };
+        let lock = Lock::with_options(client, &arguments.path, options);
+        if may_wait {
+            lock.acquire().await.map(Some)
+        } else {
+            lock.try_acquire().await
+        }
+    };
+    let Some(guard) = take(Layout::Curator).await? else {
+        return Ok(None);
+    };
+    if block_kazoo(client, &arguments.path, &guard.path()).await? {
+        return Ok(Some(guard));
     }
-
-    super::wait_interruptibly(&label, arguments.timeout, signals, lock.acquire()).await
+    guard.release().await?;
+    take(Layout::Kazoo).await
 }

@@ -49,6 +49,8 @@ pub(super) const LATCH: &str = "latch-";
 pub(super) const LEASE: &str = "lease-";
 /// kazoo: `Lock`, `WriteLock`, `Election`.
 pub(super) const KAZOO_LOCK: &str = "__lock__";
+/// Begins the name of a node that only kazoo waits for: Curator sorts it behind all contenders.
+pub(super) const KAZOO_BLOCKER: &str = "~held";
 /// kazoo: `ReadLock`.
 const KAZOO_READ: &str = "__rlock__";
 
@@ -95,7 +97,7 @@ pub(super) struct ContenderName {
 pub(super) fn parse_name(name: &str) -> Option<ContenderName> {
     // Fast path: reject names that don't end in digits without searching for each marker.
     let end = name.get(name.len().checked_sub(SEQUENCE_LENGTH - 1)?..)?;
-    if !end.bytes().all(|byte| byte.is_ascii_digit()) {
+    if !end.bytes().all(|byte| byte.is_ascii_digit()) || name.starts_with(KAZOO_BLOCKER) {
         return None;
     }
     // Only search for markers that directly precede the number, which may have a sign. This quickly

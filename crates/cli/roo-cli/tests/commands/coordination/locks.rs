@@ -144,7 +144,7 @@ fn programs_stop_before_the_session_of_their_lock_can_expire() {
     assert_eq!(holder.line(), "stopped");
     assert_eq!(
         observer.children("/locks/a").unwrap().len(),
-        1,
+        2,
         "the lock was already free"
     );
     holder
@@ -211,4 +211,30 @@ fn a_holder_that_was_suspended_too_long_stops_its_program_when_it_resumes() {
     let output = first.ended();
     output.refused(4, "lock /locks/a: ");
     output.assert_err("the program was stopped");
+}
+
+#[test]
+fn a_holder_has_a_node_that_kazoo_waits_for() {
+    let fixture = fixture();
+    let holder = fixture.run(&lock(&[], HOLD));
+    holder.await_out("held");
+    fixture
+        .ok(&["ls", "/locks/a"])
+        .assert_out("__lock__0000000000");
+}
+
+#[test]
+fn a_waiter_queues_behind_a_kazoo_client_that_has_overtaken_it() {
+    let fixture = fixture();
+    let names = || fixture.ok(&["ls", "/locks/a"]).out;
+    fixture.ok(&["create", "-p", "-s", "/locks/a/x-lock-"]);
+    let waiter = fixture.run(&lock(&[], HOLD));
+    await_true("it waits", || names().contains("-lock-0000000001"));
+    fixture.ok(&["create", "-s", "/locks/a/k__lock__"]);
+    fixture.ok(&["delete", "/locks/a/x-lock-0000000000"]);
+    await_true("it has a later node with kazoo's name", || {
+        names().contains("__lock__0000000004")
+    });
+    fixture.ok(&["delete", "/locks/a/k__lock__0000000002"]);
+    waiter.await_out("held");
 }
