@@ -209,6 +209,16 @@ impl TestServer {
         self.control("kill", 1)
     }
 
+    /// Freezes the server, as in a long pause. Its connections stay open.
+    pub fn freeze(&self) -> Result<()> {
+        self.control("freeze", 1)
+    }
+
+    /// Resumes the server after a freeze.
+    pub fn resume(&self) -> Result<()> {
+        self.control("resume", 1)
+    }
+
     /// Shuts the server down. Its data remains.
     pub fn stop(&self) -> Result<()> {
         self.control("stop", 1)
@@ -258,6 +268,21 @@ impl TestCluster {
     /// Kills a server, as a crash would. Its data remains.
     pub fn kill(&self, server: u16) -> Result<()> {
         self.control("kill", server)
+    }
+
+    /// Freezes a server, as in a long pause. Its connections stay open.
+    pub fn freeze(&self, server: u16) -> Result<()> {
+        self.control("freeze", server)
+    }
+
+    /// Cuts a server off from the others. Its clients can still reach it.
+    pub fn partition(&self, server: u16) -> Result<()> {
+        self.control("partition", server)
+    }
+
+    /// Resumes a server after a freeze or a partition.
+    pub fn resume(&self, server: u16) -> Result<()> {
+        self.control("resume", server)
     }
 
     /// Shuts a server down. Its data remains.

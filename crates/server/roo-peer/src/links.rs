@@ -143,6 +143,23 @@ fn handshake_thread() -> Result<Runtime, StartError> {
 }
 
 impl PeerLinks {
+    /// Stops all traffic with other servers, as a partition of the network would, until the result is
+    /// dropped. Temporary servers offer this as a fault.
+    #[must_use]
+    pub fn suspend(&self) -> Vec<std::sync::mpsc::Sender<()>> {
+        let Some(runtime) = &*self.runtime.lock() else {
+            return Vec::new();
+        };
+        let block_worker = |_| {
+            let (guard, dropped) = std::sync::mpsc::channel::<()>();
+            runtime.spawn(async move { dropped.recv() });
+            guard
+        };
+        (0..runtime.metrics().num_workers())
+            .map(block_worker)
+            .collect()
+    }
+
     /// Sets the members. This server maintains a stream for notifications to each of them, and
     /// accepts connections only from them and, if allowed, from joiners. Existing streams and links
     /// stay open, unless they lack a proof of the shared secret that is now required.

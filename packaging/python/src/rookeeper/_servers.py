@@ -115,6 +115,14 @@ class Server(_Servers):
         self.port = self.members[0].port
         self.admin_url = self.members[0].admin_url
 
+    def freeze(self) -> None:
+        """Freeze the server, as in a long pause. Its connections stay open."""
+        self._process.call("freeze")
+
+    def resume(self) -> None:
+        """Resume the server after a freeze."""
+        self._process.call("resume")
+
     def kill(self) -> None:
         """Kill the server, as in a crash."""
         self._process.call("kill")
@@ -161,6 +169,18 @@ class Ensemble(_Servers):
     def kill(self, server: int) -> None:
         """Kill a server, as in a crash."""
         self._process.call("kill", server=server)
+
+    def freeze(self, server: int) -> None:
+        """Freeze a server, as in a long pause. Its connections stay open."""
+        self._process.call("freeze", server=server)
+
+    def partition(self, server: int) -> None:
+        """Cut a server off from the others. Its clients can still reach it."""
+        self._process.call("partition", server=server)
+
+    def resume(self, server: int) -> None:
+        """Resume a server after a freeze or a partition."""
+        self._process.call("resume", server=server)
 
     def stop(self, server: int) -> None:
         """Shut a server down cleanly."""

@@ -1,9 +1,11 @@
 //! `roo server --temporary`: runs a throwaway server for tests. This process supervises the actual
 //! server, which runs as a child process with `--supervised`.
 
+use std::sync::{OnceLock, Weak};
 use std::{io, process, thread};
 
 use roo_ops::ensemble::temporary::{self, ServerOptions};
+use roo_server::admin::Admin;
 use roo_shell::failure::Failure;
 
 use super::ServerArguments;
@@ -41,12 +43,22 @@ pub(super) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     temporary::run(1, &options)
 }
 
+/// The server of this process, once it has started.
+pub(super) static ADMIN: OnceLock<Weak<Admin>> = OnceLock::new();
+
 /// Makes a supervised server exit when its supervisor does. Stdin is a pipe from the supervisor, so
-/// a background thread waits for its end.
+/// a background thread waits for its end. Each line on it begins or ends a partition.
 pub(super) fn exit_with_supervisor() -> Result<(), Failure> {
     let watch = || {
         // An error also means that the supervisor is gone.
-        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        let mut _partition = None;
+        for line in io::stdin().lines().map_while(Result::ok) {
+            let admin = ADMIN
+                .wait()
+                .upgrade()
+                .filter(|_| line == temporary::PARTITION);
+            _partition = admin.and_then(|it| Some(it.links.as_ref()?.suspend()));
+        }
         process::exit(0);
     };
     let thread = thread::Builder::new().name("roo-supervisor".into());

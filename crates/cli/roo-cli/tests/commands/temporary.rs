@@ -421,3 +421,29 @@ fn a_temporary_ensemble_serves_again_when_a_command_returns() {
     ensemble.process.signal("KILL");
     ensemble.assert_ends();
 }
+
+#[test]
+fn a_frozen_or_partitioned_leader_is_replaced_and_returns() {
+    let ensemble =
+        Temporary::start("ensemble up --temporary -Dpeer.heartbeatTimeoutMs=2000 -DsyncLimit=30");
+    let leader = || {
+        ensemble.ok(&json!({"command": "status"}))["leader"]
+            .as_u64()
+            .unwrap()
+    };
+    for fault in ["freeze", "partition"] {
+        let (old, path) = (leader(), format!("/{fault}"));
+        ensemble.ok(&json!({"command": fault, "server": old}));
+        assert_ne!(leader(), old);
+        ensemble.session(leader()).create(&path, b"").unwrap();
+        ensemble.ok(&json!({"command": "resume", "server": old}));
+        assert!(ensemble.session(old).exists(&path).unwrap());
+    }
+}
+
+#[test]
+fn a_misspelt_setting_is_an_error() {
+    Output::of(roo().args(["server", "--temporary", "-DsnapCuont=5"]))
+        .assert_code(2)
+        .assert_err("snapCount");
+}

@@ -54,6 +54,17 @@ impl ServerOptions {
         valid.map_err(|error| Failure::usage(error.to_string()))
     }
 
+    /// Refuses unknown keys. Nobody reads the warnings of a test's server.
+    pub(super) fn check_spelling(&self) -> Result<(), Failure> {
+        match self
+            .keys()
+            .find_map(|key| Some((key, roo_config::keys::hint_if_unknown(key)?)))
+        {
+            Some((key, hint)) => Err(Failure::usage(format!("unknown setting {key}{hint}"))),
+            None => Ok(()),
+        }
+    }
+
     fn validate(&self, servers: Option<u16>) -> Result<()> {
         ensure!(
             servers != Some(0),

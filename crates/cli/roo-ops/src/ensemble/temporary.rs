@@ -29,6 +29,9 @@ use control::{Controller, ShutdownReason};
 use proxy::Proxy;
 use servers::Servers;
 
+/// The line on a supervised server's stdin that cuts it off from the others. Any other line ends that.
+pub const PARTITION: &str = "partition";
+
 /// Timeout for the start, and for each command.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -43,6 +46,7 @@ const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub fn run(count: u16, options: &ServerOptions) -> Result<(), Failure> {
     let parent = getppid();
     options.check(Some(count))?;
+    options.check_spelling()?;
     connect::block_on(async { Ok(supervise(count, options, parent).await?) })
 }
 

@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use super::TIMEOUT;
 use super::proxy::{Credentials, LostReply, Proxy, read_head};
-use super::servers::{POLL_INTERVAL, Servers};
+use super::servers::{Fault, POLL_INTERVAL, Servers};
 
 /// Maximum length of a command in bytes. It's below the proxy's `HEAD_BYTES`, so that the proxy
 /// sees enough of a request to match any path given to `lose_reply`.
@@ -59,6 +59,15 @@ enum Command {
         server: Option<u16>,
     },
     Restart {
+        server: Option<u16>,
+    },
+    Freeze {
+        server: Option<u16>,
+    },
+    Partition {
+        server: Option<u16>,
+    },
+    Resume {
         server: Option<u16>,
     },
     Status {},
@@ -172,6 +181,11 @@ impl Controller<'_> {
                     "lost_replies": self.proxy.lost_replies(),
                 }));
             }
+            Command::Freeze { server } => return self.set_fault(server, Some(Fault::Frozen)).await,
+            Command::Partition { server } => {
+                return self.set_fault(server, Some(Fault::Partitioned)).await;
+            }
+            Command::Resume { server } => return self.set_fault(server, None).await,
             Command::Kill { server } => (server, Some(Signal::KILL), false),
             Command::Stop { server } => (server, Some(Signal::TERM), false),
             Command::Start { server } => (server, None, true),
@@ -182,9 +196,25 @@ impl Controller<'_> {
             self.servers.stop(server, signal).await?;
         }
         if should_start {
+            self.servers.set_fault(server, None).await?;
             self.servers.reap(server).await?;
             self.servers.start(server)?;
         }
+        self.servers.await_stable().await?;
+        Ok(json!({}))
+    }
+
+    async fn set_fault(&mut self, server: Option<u16>, fault: Option<Fault>) -> Result<Value> {
+        let server = self.servers.resolve_id(server)?;
+        ensure!(
+            self.servers.running()?.contains(&server),
+            "server {server} isn't running"
+        );
+        ensure!(
+            fault != Some(Fault::Partitioned) || self.servers.ids().count() > 1,
+            "a partition needs several servers; use freeze"
+        );
+        self.servers.set_fault(server, fault).await?;
         self.servers.await_stable().await?;
         Ok(json!({}))
     }
@@ -234,6 +264,10 @@ impl Controller<'_> {
     ) -> Result<Option<Zxid>> {
         // Try the client's last server first: a local session exists only there.
         let mut server = credentials.server;
+        if self.servers.has_fault_at(server) {
+            let leader = self.leader().await?;
+            server = self.servers.address(leader)?;
+        }
         loop {
             // This fails if that server is down, or if the client's last handshake overtakes ours.
             if let Ok(closed) = close_at(server, session, &credentials.password).await {

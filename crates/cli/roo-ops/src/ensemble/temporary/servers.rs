@@ -16,6 +16,7 @@ use roo_status::probe::ProbedStatus;
 use roo_status::status::Role;
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::sleep;
@@ -75,7 +76,15 @@ struct Server {
 struct Process {
     child: Child,
     /// The server exits when its stdin is closed, which also happens if the supervisor is killed.
-    _input: Option<ChildStdin>,
+    input: Option<ChildStdin>,
+    fault: Option<Fault>,
+}
+
+/// What keeps a running server from taking part.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    Frozen,
+    Partitioned,
 }
 
 /// A port for a server.
@@ -242,7 +251,8 @@ impl Servers {
             .spawn()
             .with_context(|| format!("cannot start server {id}"))?;
         self.list[index].process = Some(Process {
-            _input: child.stdin.take(),
+            input: child.stdin.take(),
+            fault: None,
             child,
         });
         Ok(())
@@ -266,6 +276,9 @@ impl Servers {
 
     /// Sends a signal to a server, if it's running, and waits until it has ended.
     pub(super) async fn stop(&mut self, id: u16, signal: Signal) -> Result<()> {
+        if signal != Signal::KILL {
+            self.set_fault(id, None).await?;
+        }
         let index = self.index(id)?;
         if let Some(process) = &mut self.list[index].process {
             // A child has an id until it has been waited for, so no other process can have it.
@@ -276,6 +289,49 @@ impl Servers {
         }
         self.list[index].process = None;
         Ok(())
+    }
+
+    /// Replaces a server's fault, if it's running. A partition has begun when the server has noticed it.
+    pub(super) async fn set_fault(&mut self, id: u16, fault: Option<Fault>) -> Result<()> {
+        let index = self.index(id)?;
+        let Some(process) = self.list[index]
+            .process
+            .as_mut()
+            .filter(|it| it.fault != fault)
+        else {
+            return Ok(());
+        };
+        process.fault = fault;
+        let is_partitioned = fault == Some(Fault::Partitioned);
+        if let (Some(pid), Some(input)) = (process.child.id(), &mut process.input) {
+            let signal = if fault == Some(Fault::Frozen) {
+                Signal::STOP
+            } else {
+                Signal::CONT
+            };
+            state_file::signal(pid.cast_signed(), signal)?;
+            let line = if is_partitioned { super::PARTITION } else { "" };
+            input.write_all(format!("{line}\n").as_bytes()).await?;
+        }
+        while is_partitioned && self.probe(id).await.is_some_and(|it| it.is_serving()) {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Whether the server with this client address is frozen or partitioned.
+    pub(super) fn has_fault_at(&self, address: SocketAddr) -> bool {
+        self.list.iter().any(|it| {
+            it.client.address() == address
+                && it.process.as_ref().is_some_and(|it| it.fault.is_some())
+        })
+    }
+
+    /// The servers that are running without a fault.
+    fn working(&mut self) -> Result<Vec<u16>> {
+        let mut ids = self.running()?;
+        ids.retain(|id| self.address(*id).is_ok_and(|it| !self.has_fault_at(it)));
+        Ok(ids)
     }
 
     /// The servers that are running.
@@ -310,7 +366,7 @@ impl Servers {
     /// for a quorum, waits until all of them answer and none is serving, and returns `None`.
     pub(super) async fn await_stable(&mut self) -> Result<Option<u16>> {
         loop {
-            let running = self.running()?;
+            let running = self.working()?;
             let mut statuses = Vec::new();
             for id in &running {
                 statuses.extend(self.probe(*id).await.map(|status| (*id, status)));
@@ -331,7 +387,7 @@ impl Servers {
     /// Waits until all running servers have applied a transaction.
     pub(super) async fn await_applied(&mut self, zxid: Zxid) -> Result<()> {
         let has_applied = |probed: ProbedStatus| probed.status.zxid >= Some(zxid);
-        for id in self.running()? {
+        for id in self.working()? {
             while !self.probe(id).await.is_some_and(has_applied) {
                 self.running()?;
                 sleep(POLL_INTERVAL).await;

@@ -49,6 +49,21 @@ public final class TestingCluster extends TestingServers {
         return call("restart", instance);
     }
 
+    /** Freezes a server, as in a long pause. Its connections stay open. */
+    public boolean freezeServer(InstanceSpec instance) throws IOException {
+        return call("freeze", instance);
+    }
+
+    /** Cuts a server off from the others. Its clients can still reach it. */
+    public boolean partitionServer(InstanceSpec instance) throws IOException {
+        return call("partition", instance);
+    }
+
+    /** Resumes a server after a freeze or a partition. */
+    public boolean resumeServer(InstanceSpec instance) throws IOException {
+        return call("resume", instance);
+    }
+
     private boolean call(String command, InstanceSpec instance) throws IOException {
         if (!instances.contains(instance)) {
             return false;

@@ -31,6 +31,16 @@ public final class TestingServer extends TestingServers {
         return instances.get(0).getPort();
     }
 
+    /** Freezes the server, as in a long pause. Its connections stay open. */
+    public void freeze() throws IOException {
+        process.call("freeze");
+    }
+
+    /** Resumes the server after a freeze. */
+    public void resume() throws IOException {
+        process.call("resume");
+    }
+
     /** Kills the server, as in a crash. */
     public void kill() throws IOException {
         process.call("kill");
