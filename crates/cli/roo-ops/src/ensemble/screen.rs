@@ -2,7 +2,9 @@
 //! and the ensemble's status in a line below them. If the output isn't a terminal, the status is
 //! written only when it changes, and there are no colours. With `--json`, each line is an object.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
+use std::time::{Duration, Instant};
 
 use roo_shell::terminal::{escape, print_json, print_raw};
 use serde_json::json;
@@ -12,17 +14,27 @@ pub(super) struct Screen {
     is_terminal: bool,
     is_json: bool,
     status: String,
+    began: Instant,
+    /// The servers that haven't had a leader yet.
+    starting: BTreeSet<u16>,
+    has_shown_console: bool,
 }
+
+/// A start that takes longer is shown in full.
+const QUIET_START: Duration = Duration::from_secs(5);
 
 /// ANSI codes of colours that are readable on dark and on light backgrounds.
 const COLOURS: [u8; 6] = [36, 33, 35, 32, 34, 31];
 
 impl Screen {
-    pub(super) fn new(is_json: bool) -> Self {
+    pub(super) fn new(is_json: bool, servers: impl Iterator<Item = u16>) -> Self {
         Self {
             is_terminal: std::io::stdout().is_terminal() && !is_json,
             is_json,
             status: String::new(),
+            began: Instant::now(),
+            starting: servers.collect(),
+            has_shown_console: false,
         }
     }
 
@@ -31,8 +43,40 @@ impl Screen {
             let _ = print_json(&json!({ "server": id, "log": line }));
             return;
         }
+        if let Some(url) = line.strip_prefix("  console    ")
+            && !std::mem::replace(&mut self.has_shown_console, true)
+        {
+            return self.print_line("console ", url);
+        }
+        if self.is_routine(id, line) {
+            return;
+        }
         let colour = COLOURS[usize::from(id.saturating_sub(1)) % COLOURS.len()];
         self.print_line(&self.label(&id.to_string(), colour), &escape(line));
+    }
+
+    /// Whether a line belongs to a server's banner, or to an uneventful start.
+    fn is_routine(&mut self, id: u16, line: &str) -> bool {
+        const BANNER: [&str; 8] = [
+            "RooKeeper ",
+            "  listening ",
+            "  data ",
+            "  connect ",
+            "  with TLS ",
+            "  admin ",
+            "  console ",
+            "  stop ",
+        ];
+        let (is_starting, is_elected) = (self.is_starting(), line.contains("elected leader"));
+        if is_elected || line.ends_with("without a leader") {
+            self.starting.remove(&id);
+        }
+        BANNER.iter().any(|it| line.starts_with(it))
+            || (is_starting && line.contains(" INFO ") && !is_elected)
+    }
+
+    fn is_starting(&self) -> bool {
+        !self.starting.is_empty() && self.began.elapsed() < QUIET_START
     }
 
     /// Prints a message from `roo ensemble up` itself, as opposed to a server's log line.
@@ -64,7 +108,9 @@ impl Screen {
 
     /// Updates the status line.
     pub(super) fn update_status(&mut self, status: String) {
-        if status == self.status {
+        if status == self.status
+            || (!self.is_terminal && !self.is_json && self.starting.len() > 1 && self.is_starting())
+        {
             return;
         }
         self.status = status;

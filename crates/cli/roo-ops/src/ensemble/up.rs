@@ -67,13 +67,14 @@ pub(super) fn run(
     watch_signals(events.clone())?;
     state.runner = state_file::process(std::process::id());
     folder.save(&state)?;
+    let screen = Screen::new(json, state.servers.iter().map(|it| it.id));
     let mut runner = Runner {
         folder,
         options,
         state,
         children: BTreeMap::new(),
         events,
-        screen: Screen::new(json),
+        screen,
         pki: (wants_tls || has_tls).then_some(pki),
     };
     runner.print_banner(json);
