@@ -55,7 +55,7 @@ fn every_command_ends_quietly_when_its_output_is_closed() {
     // stderr has no reader either.
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let status = roo().arg("ls").stderr(writer).status().unwrap();
+    let status = roo().arg("get").stderr(writer).status().unwrap();
     assert_eq!(status.code(), Some(2));
 }
 

@@ -193,7 +193,7 @@ mod tests {
         let health = check(servers.map(report).collect(), ProbeScope::All);
         let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let expected = [
-            "Degraded: can't tolerate another failure. Server 3 is the leader; 2 of 3 voters are \
+            "Degraded: no response from server 2; can't tolerate another failure. Server 3 is the leader; 2 of 3 voters are \
              in sync.",
             "server role epoch zxid lag sessions uptime version disk sync address",
             "1 follower 1 0x100000001 2 7 3m - 3.0GiB - h:1",

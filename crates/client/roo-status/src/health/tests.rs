@@ -163,7 +163,7 @@ fn an_ensemble_is_healthy_when_every_voter_is_in_sync() {
     assert_verdict(all(report("2", Ok(follower(2)))), Verdict::Healthy, text);
     // Only this client can't reach server 2.
     assert_verdict(all(report("2", Err("no answer"))), Verdict::Healthy, text);
-    let text = "Degraded: can't tolerate another failure. Server 3 is the leader; 2 of 3 voters \
+    let text = "Degraded: no response from server 2; can't tolerate another failure. Server 3 is the leader; 2 of 3 voters \
                 are in sync.";
     assert_verdict(two(), Verdict::Degraded, text);
     // Server 2 is frozen, but the leader hasn't closed its link yet.
@@ -288,7 +288,7 @@ fn a_recovering_server_does_not_count_even_if_the_leader_says_so() {
             report("2", Ok(recovering.clone())),
             report("3", Ok(leader)),
         ];
-        let text = "Degraded: can't tolerate another failure. Server 3 is the leader; 2 of 3 \
+        let text = "Degraded: no leader for server 2; can't tolerate another failure. Server 3 is the leader; 2 of 3 \
                     voters are in sync.";
         assert_verdict(all, Verdict::Degraded, text);
     }
