@@ -437,7 +437,7 @@ impl WatchTable {
     #[inline]
     pub fn shrink(&mut self) {
         const MIN_FREE_SLOTS: usize = 4096;
-        /// With so many free slots for each watch, removing the others has taken longer than this does.
+        /// Amortises the cost of compacting over the removals that freed the slots.
         const FREE_SLOTS_PER_WATCH: usize = 8;
         if self.free.len() > MIN_FREE_SLOTS
             && self.free.len() / FREE_SLOTS_PER_WATCH > self.node_watches + self.child_watches
