@@ -56,6 +56,8 @@ struct EventFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     keeps_paths: bool,
+    /// Whether the last write has failed, which was logged.
+    is_failing: bool,
     /// The number of the last event in the file.
     saved: u64,
     /// The file's length, and the one at which to write it anew. Both are 0 if its content is unknown.
@@ -196,6 +198,9 @@ impl EventLog {
     /// `keeps_paths`, it omits [`Event::paths`].
     pub fn open(&self, disk: Arc<dyn Disk>, path: PathBuf, keeps_paths: bool) {
         let text = small_file::read(&*disk, &path, MAX_FILE_BYTES)
+            .inspect_err(|error| {
+                tracing::warn!("the events of earlier runs are lost: cannot {error}")
+            })
             .ok()
             .flatten()
             .unwrap_or_default();
@@ -210,6 +215,7 @@ impl EventLog {
             disk,
             path,
             keeps_paths,
+            is_failing: false,
             saved: 0,
             bytes: 0,
             max_bytes: 0,
@@ -226,11 +232,16 @@ impl EventLog {
         }
         let (events, latest) = self.find_after(file.saved, |_| true);
         file.saved = latest;
-        if !events.is_empty()
-            && let Err(error) = file.write(events)
-        {
-            tracing::debug!(%error, "cannot save the events");
+        if events.is_empty() {
+            return;
+        }
+        let result = file.write(events);
+        let was_failing = std::mem::replace(&mut file.is_failing, result.is_err());
+        if let Err(error) = result {
             file.max_bytes = 0;
+            if !was_failing {
+                tracing::warn!(%error, "cannot write {}, so a restart would lose the latest events", file.path.display());
+            }
         }
     }
 }
