@@ -247,10 +247,23 @@ pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Opt
 /// Reports that a server can't reach a peer. This is only a warning: a server takes a moment to
 /// notice a peer's restart, and another rule reports an error if the server has lost its leader.
 pub(super) fn peer_unreachable(
-    Server { name, view, .. }: &Server<'_>,
+    server @ Server { name, view, .. }: &Server<'_>,
     peer: &Peer,
 ) -> Option<Finding> {
     let id = peer.id?;
+    // The finding about a server without a leader already lists the connections that it lacks.
+    let lists = |from: &Server<'_>, to: Option<ServerId>| {
+        not_serving(from).is_some()
+            && from
+                .peers()
+                .any(|it| it.is_reachable == Some(false) && it.id.map(ServerId) == to)
+    };
+    let is_cut_off =
+        |it: Server<'_>| it.report.id() == Some(ServerId(id)) && lists(&it, server.report.id());
+    let has_leader = view.statuses().any(|it| it.role == Role::Leader);
+    if has_leader && (lists(server, Some(ServerId(id))) || view.responding().any(is_cut_off)) {
+        return None;
+    }
     // Skip a peer that is itself down or has a full disk, because other rules report that. An
     // unreachable server without a known id might be this peer.
     let mut servers = view.servers.iter();
