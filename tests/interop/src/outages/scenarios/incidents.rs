@@ -1,9 +1,9 @@
-//! Eight incidents in a row. Afterwards, and after a restart of all servers, `roo events` and the logs must
+//! Eight incidents in a row. Five minutes later, and after a restart of all servers, `roo events` and the logs must
 //! each tell what happened, and when.
 
 use std::fs;
 use std::process::Command;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use roo_testkit::servers::output_of;
@@ -22,6 +22,9 @@ type Incident = fn(&mut Trial, &str, u8, u8) -> Result<Vec<String>>;
 
 /// An event may be dated this much before its incident, because a flood is dated by its window.
 const TOLERANCE_MS: u64 = 10_000;
+
+/// The time between the last incident and the arrival of the operator.
+const OPERATOR_DELAY: Duration = Duration::from_mins(5);
 
 pub(super) fn run(trial: &mut Trial) -> Result<()> {
     wipe_all(trial)?;
@@ -52,6 +55,7 @@ pub(super) fn run(trial: &mut Trial) -> Result<()> {
         }
     }
     trial.cluster.await_leader()?;
+    std::thread::park_timeout(OPERATOR_DELAY);
     stop(trial, ALL)?;
     start(trial, ALL)?;
     let leader = trial.cluster.await_leader()?;
