@@ -1,8 +1,7 @@
 //! One server's disk, and the threads that use it. `roo-node` starts the server and executes its jobs;
 //! this module only lets the slow steps take time.
 //!
-//! Each thread is a *lane*, which does one piece of work at a time. So snapshots can overtake the log,
-//! and in some seeds syncs overlap and end in any order.
+//! Each thread is a *lane*, which does one piece of work at a time. So snapshots can overtake the log.
 
 mod formats;
 mod host;
@@ -15,7 +14,7 @@ use bytes::Bytes;
 use roo_node::cleanup::PurgePolicy;
 use roo_node::config::{MemberConfig, NodeConfig};
 use roo_node::start::{Environment, Node, OnDamage, Startup, TreeSummary, open_dir};
-use roo_node::worker::{self, Batch, Completion, FatalError, Host, Step, StorageWorker, SyncMode};
+use roo_node::worker::{self, Batch, Completion, FatalError, Host, Step, StorageWorker};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_replica::durable_log::{DurableLog, Generation, Publication};
@@ -25,9 +24,8 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::Compression;
 use roo_store::history::HistoryReader;
-use roo_store::log::pending_sync::PendingSync;
 use roo_store::log::writer::LogOptions;
-use roo_store::sim_disk::{SimDisk, WriteCounts};
+use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use roo_zab::Event;
 use roo_zab::effect::HistoryJob;
@@ -53,8 +51,7 @@ pub const WORKER_LANE: usize = 0;
 pub const SNAPSHOT_LANE: usize = 1;
 /// The lane that reads the log for learners.
 pub const READ_LANE: usize = 2;
-/// The number of lanes. Those without a name run overlapping syncs.
-const LANES: usize = 6;
+const LANES: usize = READ_LANE + 1;
 
 /// The longest record that can be read.
 pub const MAX_PAYLOAD: usize = 1 << 16;
@@ -111,8 +108,6 @@ impl StartupState {
 pub enum Work {
     /// Sync records on the storage thread.
     Sync(Batch),
-    /// Sync records on another thread. The sync only covers what had been written when it began.
-    OverlappingSync(PendingSync, WriteCounts, Batch),
     Execute(Job),
     /// Read old records for a learner.
     Read(HistoryJob),
@@ -143,7 +138,6 @@ pub struct Storage {
     pub queues: [VecDeque<Work>; READ_LANE + 1],
     /// What each lane is doing.
     pub busy: [Option<Work>; LANES],
-    sync_mode: SyncMode,
     /// Whether snapshots don't wait for the log.
     publishes_early: bool,
     /// The bug of ZOOKEEPER-2418: learners get whatever the log has.
@@ -179,11 +173,6 @@ impl Storage {
             jobs: VecDeque::new(),
             queues: Default::default(),
             busy: Default::default(),
-            sync_mode: if options.seed.is_multiple_of(3) {
-                SyncMode::Overlapping
-            } else {
-                SyncMode::Blocking
-            },
             publishes_early: options.early_snapshots
                 || options.bug == Some(BugLocation::Publication),
             trusts_log: options.bug == Some(BugLocation::Histories),
@@ -328,22 +317,14 @@ impl Storage {
     }
 
     fn next_of_worker(&mut self) -> Result<Option<(usize, Work)>, FatalError> {
-        let free = (READ_LANE + 1..LANES).find(|lane| self.busy[*lane].is_none());
-        let (Some(worker), Some(free), None) = (&mut self.worker, free, &self.busy[WORKER_LANE])
-        else {
+        let (Some(worker), None) = (&mut self.worker, &self.busy[WORKER_LANE]) else {
             return Ok(None);
         };
-        Ok(
-            match worker.run(&mut self.jobs, self.sync_mode, &mut self.host)? {
-                Step::Idle | Step::AwaitSyncs => None,
-                Step::BeginSync(sync, batch) => Some((
-                    free,
-                    Work::OverlappingSync(sync, self.host.disk.write_counts(), batch),
-                )),
-                Step::Sync(batch) => Some((WORKER_LANE, Work::Sync(batch))),
-                Step::Execute(job) => Some((WORKER_LANE, Work::Execute(job))),
-            },
-        )
+        Ok(match worker.run(&mut self.jobs, &mut self.host)? {
+            Step::Idle => None,
+            Step::Sync(batch) => Some((WORKER_LANE, Work::Sync(batch))),
+            Step::Execute(job) => Some((WORKER_LANE, Work::Execute(job))),
+        })
     }
 
     fn next_queued(&mut self) -> Option<(usize, Work)> {
@@ -374,11 +355,6 @@ impl Storage {
                 worker.sync(host)?;
                 self.unwritten_bytes -= batch.bytes;
                 done.push(durable(batch.last));
-            }
-            Work::OverlappingSync(sync, began, batch) => {
-                let finished = host.disk.sync_as_of(began, || sync.run());
-                self.unwritten_bytes -= batch.bytes;
-                done.extend(worker.on_synced(finished, host)?.map(durable));
             }
             Work::Execute(job) => done.extend(match worker.execute(job, host)? {
                 Some(Completion::Event(Event::SnapshotInstalled { link, .. })) => host

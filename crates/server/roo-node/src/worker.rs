@@ -20,7 +20,6 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
-use roo_store::log::pending_sync::{FinishedSync, PendingSync};
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use roo_store::store::Store;
 use roo_zab::effect::FileEffect;
@@ -53,7 +52,7 @@ pub enum Job<S> {
 }
 
 impl<S> Job<S> {
-    /// Whether this job can run while syncs are in progress, and needs none of its own.
+    /// Whether this job needs no sync of its own.
     #[must_use]
     pub const fn can_share_sync(&self) -> bool {
         matches!(
@@ -78,22 +77,11 @@ pub struct Batch {
     pub bytes: usize,
 }
 
-/// Whether the caller can run a sync while the worker writes further records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SyncMode {
-    Blocking,
-    Overlapping,
-}
-
 /// What the caller must do before it calls [`StorageWorker::run`] again.
 #[must_use]
 pub enum Step<S> {
     /// Nothing: no jobs are left.
     Idle,
-    /// Finish the overlapping syncs that are in progress.
-    AwaitSyncs,
-    /// Start this sync in the background, and pass its result to [`StorageWorker::on_synced`].
-    BeginSync(PendingSync, Batch),
     /// Call [`StorageWorker::sync`].
     Sync(Batch),
     /// Pass this job to [`StorageWorker::execute`].
@@ -191,12 +179,10 @@ pub struct StorageWorker {
     store: Store,
     /// The result of [`NodeConfig::keeps_log`]. If false, records count as durable without being written.
     keeps_log: bool,
-    /// The records that were appended, and whose sync hasn't begun.
+    /// The records that were appended, and aren't durable yet.
     unsynced: Batch,
-    /// The number of overlapping syncs. While there are any, only jobs that can share a sync may run.
-    running_syncs: usize,
     /// The commit mark and the zxids seen on other servers. They wait here until the sync of `unsynced`
-    /// has begun, because the mark must not cover records that a crash could lose.
+    /// has ended, because the mark must not cover records that a crash could lose.
     progress: Option<(Zxid, WitnessedZxids)>,
     /// The content of the last [`FileEffect::ExpectSnapshot`].
     expected_snapshot: (Lineage, Ancestry),
@@ -218,7 +204,6 @@ impl StorageWorker {
             store,
             keeps_log: config.keeps_log(),
             unsynced: Batch::default(),
-            running_syncs: 0,
             progress: None,
             expected_snapshot: Default::default(),
         }
@@ -242,12 +227,9 @@ impl StorageWorker {
     pub fn run<H: Host>(
         &mut self,
         jobs: &mut VecDeque<Job<H::SnapshotSource>>,
-        mode: SyncMode,
         host: &mut H,
     ) -> Result<Step<H::SnapshotSource>, FatalError> {
-        let is_syncing = self.running_syncs > 0;
-        let joins_batch =
-            |job: &mut Job<_>| job.can_share_sync() || (matches!(job, Job::Roll) && !is_syncing);
+        let joins_batch = |job: &mut Job<_>| job.can_share_sync() || matches!(job, Job::Roll);
         while self.has_room_in_batch()
             && let Some(job) = jobs.pop_front_if(joins_batch)
         {
@@ -255,25 +237,11 @@ impl StorageWorker {
         }
         if self.unsynced.records == 0 {
             self.record_progress()?;
-            if is_syncing && !jobs.is_empty() {
-                return Ok(Step::AwaitSyncs);
-            }
             self.stage_ensemble_for_epoch(jobs);
             return Ok(jobs.pop_front().map_or(Step::Idle, Step::Execute));
         }
         self.store.write()?;
-        if mode == SyncMode::Overlapping
-            && let Some(sync) = self.store.begin_sync()?
-        {
-            self.running_syncs += 1;
-            self.record_progress()?;
-            return Ok(Step::BeginSync(sync, std::mem::take(&mut self.unsynced)));
-        }
-        Ok(if is_syncing {
-            Step::AwaitSyncs
-        } else {
-            Step::Sync(self.unsynced)
-        })
+        Ok(Step::Sync(self.unsynced))
     }
 
     /// Lets a proposed ensemble become durable together with the current epoch that follows it. That
@@ -322,24 +290,6 @@ impl StorageWorker {
         let batch = std::mem::take(&mut self.unsynced);
         host.update_durable_log(|log| log.on_records(batch.last));
         Ok(self.record_progress()?)
-    }
-
-    /// Ends an overlapping sync; they may end in any order. If more of the log has become durable, returns
-    /// the zxid up to which records may be acknowledged.
-    ///
-    /// # Errors
-    /// If the sync has failed.
-    pub fn on_synced(
-        &mut self,
-        sync: FinishedSync,
-        host: &mut impl Host,
-    ) -> Result<Option<Zxid>, FatalError> {
-        self.running_syncs -= 1;
-        let durable = self.store.end_sync(sync)?;
-        if let Some(upto) = durable {
-            host.update_durable_log(|log| log.on_records(upto));
-        }
-        Ok(durable)
     }
 
     /// Executes the job of a [`Step::Execute`].

@@ -682,10 +682,6 @@ impl RunningServer {
         };
         Self::start(config).unwrap()
     }
-
-    pub(crate) fn storage(&self) -> Arc<Storage> {
-        Arc::clone(&self.storage)
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! snapshots.
 //!
 //! - [`loading`][]: loads the state
-//! - `storage_thread`: writes the log, and [`overlap`] decides whether its syncs overlap
+//! - `storage_thread`: writes the log
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
 //! - `host`: connects the storage worker of `roo-node` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
@@ -13,7 +13,7 @@ pub(crate) mod backup;
 pub mod disk_space;
 pub(crate) mod host;
 pub mod loading;
-pub mod overlap;
+
 pub(crate) mod scrub_thread;
 pub mod snapshot_requests;
 pub(crate) mod snapshot_thread;

@@ -32,8 +32,6 @@ struct Inode {
     durable: Vec<u8>,
     /// The changes since the last sync.
     pending: Vec<Change>,
-    /// The number of all changes so far.
-    changes: usize,
     /// The offset of a sector that can't be read.
     bad_sector: Option<usize>,
 }
@@ -64,7 +62,6 @@ impl Inode {
     fn change(&mut self, change: Change) {
         Self::apply(&mut self.content, &change, usize::MAX);
         self.pending.push(change);
-        self.changes += 1;
     }
 
     /// How many leading bytes of the last write match the previous content.
@@ -118,14 +115,7 @@ impl Inode {
     }
 
     fn sync(&mut self) {
-        self.sync_first(self.changes);
-    }
-
-    /// Makes the file's first `changes` changes durable, counted from its creation.
-    fn sync_first(&mut self, changes: usize) {
-        let later = self.changes.saturating_sub(changes);
-        let count = self.pending.len().saturating_sub(later);
-        for change in self.pending.drain(..count) {
+        for change in self.pending.drain(..) {
             Self::apply(&mut self.durable, &change, usize::MAX);
         }
     }
@@ -180,13 +170,7 @@ struct DiskState {
     /// See [`Disk::file_id`].
     location: String,
     space: Option<Space>,
-    /// See [`SimDisk::sync_as_of`].
-    sync_began: Option<WriteCounts>,
 }
-
-/// How often each file had been changed at some moment.
-#[derive(Clone, Debug)]
-pub struct WriteCounts(Vec<usize>);
 
 /// A simulated disk; see the module's documentation. Clones share the same disk.
 #[derive(Clone, Debug, Default)]
@@ -231,20 +215,6 @@ impl SimDisk {
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Captures how often each file has been changed so far, for [`Self::sync_as_of`].
-    #[must_use]
-    pub fn write_counts(&self) -> WriteCounts {
-        WriteCounts(self.state().inodes.iter().map(|it| it.changes).collect())
-    }
-
-    /// Runs `sync` as if it had begun earlier: it doesn't cover what was written since.
-    pub fn sync_as_of<T>(&self, began: WriteCounts, sync: impl FnOnce() -> T) -> T {
-        self.state().sync_began = Some(began);
-        let result = sync();
-        self.state().sync_began = None;
-        result
     }
 
     /// The number of writes, syncs, renames and removals so far.
@@ -658,10 +628,8 @@ impl DiskFile for SimFile {
         let mut state = self.disk.state();
         state.step()?;
         state.sequential_syncs += 1;
-        let began = state.sync_began.as_ref();
-        let covered = began.map(|began| began.0.get(self.inode).copied().unwrap_or(0));
         if let Some(inode) = state.inodes.get_mut(self.inode) {
-            inode.sync_first(covered.unwrap_or(inode.changes));
+            inode.sync();
         }
         Ok(())
     }

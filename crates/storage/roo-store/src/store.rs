@@ -27,7 +27,6 @@ use crate::error::StoreError;
 use crate::file_name::SnapshotFile;
 use crate::health::{Health, MAX_FINDINGS};
 use crate::history_replacement;
-use crate::log::pending_sync::{FinishedSync, PendingSync};
 use crate::log::record::encode_record;
 use crate::log::writer::{LogOptions, LogWriter};
 use crate::meta::{Meta, MetaFile};
@@ -64,9 +63,6 @@ pub struct Store {
     /// How often the history has been truncated or replaced. It only grows, so a scrub can tell
     /// that its result is outdated.
     revision: u64,
-    /// A commit mark that is ahead of the synced records, and is written as the syncs in progress
-    /// reach it. Always above `state.commit_mark`.
-    deferred_commit_mark: Option<Zxid>,
 }
 
 impl std::fmt::Debug for Store {
@@ -103,7 +99,6 @@ impl Store {
             meta: Arc::new(MetaFile::new(disk, dir.root(), meta)),
             unverified_snapshots: Vec::new(),
             revision: 0,
-            deferred_commit_mark: None,
         }
     }
 
@@ -185,12 +180,6 @@ impl Store {
         }
     }
 
-    /// Whether the next sync includes zero padding, which makes it unusually slow.
-    #[must_use]
-    pub fn syncs_zeros(&self) -> bool {
-        self.log.syncs_zeros()
-    }
-
     /// Makes the appended records durable, and raises the durable mark. They may be acknowledged
     /// afterwards.
     ///
@@ -202,7 +191,7 @@ impl Store {
         let is_new_log = self.log.take_new_log().is_some();
         self.raise_durable_mark();
 
-        self.write_marks()?;
+        self.file.write_durable_mark(&self.state)?;
         // Sync the mark once per new log. Otherwise a power failure could reset it to before that
         // log, and the loss of the whole file would go unnoticed. A learner that has yet to adopt
         // its epoch saves the mark then, before it acknowledges anything.
@@ -211,50 +200,6 @@ impl Store {
         }
         self.check_in_debug_builds();
         Ok(())
-    }
-
-    /// Writes the appended records, and returns a sync for them that another thread can run. Until
-    /// all such syncs have ended, the caller may only add records, begin more syncs and record
-    /// progress. If this returns `None`, the caller must wait for the pending syncs to end, and
-    /// then call [`Self::sync`].
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn begin_sync(&mut self) -> Result<Option<PendingSync>, StoreError> {
-        self.write()?;
-        let sync = self.log.begin_sync(self.last);
-        self.check_in_debug_builds();
-        Ok(sync)
-    }
-
-    /// Ends a sync; they may end in any order. Returns the new durable mark if it has risen. The
-    /// records up to there may be acknowledged.
-    ///
-    /// # Errors
-    /// If the sync has failed, or the disk fails.
-    pub fn end_sync(&mut self, finished: FinishedSync) -> Result<Option<Zxid>, StoreError> {
-        let durable = self.log.end_sync(finished)?;
-        if let Some(durable) = durable {
-            self.state.durable_mark = durable;
-            self.write_marks()?;
-        }
-        self.check_in_debug_builds();
-        Ok(durable)
-    }
-
-    /// Writes the durable mark, and advances a deferred commit mark up to it.
-    fn write_marks(&mut self) -> Result<(), StoreError> {
-        self.file.write_durable_mark(&self.state)?;
-        match self.deferred_commit_mark {
-            Some(mark) => self.write_commit_mark(mark, self.state.durable_mark),
-            None => Ok(()),
-        }
-    }
-
-    fn write_commit_mark(&mut self, mark: Zxid, durable: Zxid) -> Result<(), StoreError> {
-        self.state.commit_mark = mark.min(durable);
-        self.deferred_commit_mark = (mark > durable).then_some(mark);
-        self.file.write_progress(&self.state)
     }
 
     /// Raises the durable mark in memory to the end of the history, except with `forceSync=no`,
@@ -289,8 +234,7 @@ impl Store {
     }
 
     /// Stores the commit mark and the zxids that other voters have acknowledged (`witnessed`),
-    /// without a sync. The appended records must be durable, or their sync must have begun; the
-    /// commit mark then rises as the syncs end.
+    /// without a sync. The appended records must be durable.
     ///
     /// # Errors
     /// If the disk fails.
@@ -299,16 +243,12 @@ impl Store {
         commit_mark: Zxid,
         witnessed: WitnessedZxids,
     ) -> Result<(), StoreError> {
-        let durable = if self.log.is_syncing() {
-            self.state.durable_mark
-        } else {
-            self.last
-        };
         // With `forceSync=no`, losing acknowledged records is expected, so keep no evidence of it.
         if self.force_sync {
             self.state.witnessed = witnessed;
         }
-        self.write_commit_mark(commit_mark.min(self.last), durable)?;
+        self.state.commit_mark = commit_mark.min(self.last);
+        self.file.write_progress(&self.state)?;
         self.check_in_debug_builds();
         Ok(())
     }
@@ -532,11 +472,6 @@ impl Store {
         assert!(
             state.durable_mark <= self.last.max(Zxid::ZERO),
             "durable mark beyond the end"
-        );
-        assert!(
-            self.deferred_commit_mark
-                .is_none_or(|mark| mark > state.commit_mark),
-            "deferred commit mark already reached"
         );
         assert!(
             self.unwritten.0.is_none() || !self.unwritten.1.is_empty(),

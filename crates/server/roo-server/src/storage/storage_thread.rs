@@ -1,11 +1,8 @@
 //! The thread that owns the log. It takes all waiting records, writes them together, syncs once,
 //! and reports how far the log is durable. It delays a sync to fill a batch only if the operator
 //! has configured that ([`GroupCommit`]), or while a learner catches up.
-//! On a slow disk that can overlap syncs, helper threads run
-//! them while this thread writes the next batch. While the thread is idle, [`Storage`] lets a
+//! While the thread is idle, [`Storage`] lets a
 //! caller write a few records itself.
-
-mod sync_threads;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -13,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::limits;
 use roo_base::queue::BatchQueue;
 use roo_config::GroupCommit;
-use roo_node::worker::{Batch, Completion, Job, Step, StorageWorker, SyncMode};
+use roo_node::worker::{Batch, Completion, Job, Step, StorageWorker};
 use roo_proto::ids::{Time, Zxid};
 use roo_replica::event::Event;
 use roo_store::store::Store;
@@ -29,9 +26,6 @@ use roo_telemetry::stats::in_ms;
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::host::{ServerHost, SnapshotSlices, or_abort};
-use crate::storage::overlap::{Overlap, RecentMedian};
-
-use self::sync_threads::SyncThreads;
 
 /// The maximum number of records that the replica thread writes and syncs itself while the storage
 /// thread is idle.
@@ -53,7 +47,7 @@ pub(crate) type StorageInput = Job<SnapshotSlices>;
 /// 190 us.
 pub(crate) struct Storage {
     queue: BatchQueue<StorageInput>,
-    /// Number of inputs that the thread hasn't finished, and of overlapping syncs in progress.
+    /// Number of inputs that the thread hasn't finished.
     pending_jobs: AtomicUsize,
     /// Bytes of records that aren't durable yet.
     pub unwritten_bytes: Arc<AtomicUsize>,
@@ -63,11 +57,7 @@ pub(crate) struct Storage {
     has_no_flush_delay: bool,
     /// The result of [`Storage::max_delay`], in microseconds.
     max_delay_us: AtomicU64,
-    /// Held for a whole batch, and taken before `syncer`. It keeps other writers out while `syncer`
-    /// is temporarily unlocked so that overlapping syncs can finish.
-    batch_lock: Mutex<()>,
     syncer: Mutex<LogSyncer>,
-    sync_ended: Condvar,
 }
 
 impl Storage {
@@ -80,9 +70,7 @@ impl Storage {
             is_quick: AtomicBool::new(true),
             has_no_flush_delay: syncer.group_commit.flush_delay.is_zero(),
             max_delay_us: AtomicU64::new(0),
-            batch_lock: Mutex::new(()),
             syncer: Mutex::new(syncer),
-            sync_ended: Condvar::new(),
         }
     }
 
@@ -99,7 +87,7 @@ impl Storage {
     }
 
     /// How long it's worth waiting for more writes to share a sync: the duration of one sync. It's
-    /// zero if syncs are fast or can overlap, or if the operator has set `flushDelay`.
+    /// zero if syncs are fast or if the operator has set `flushDelay`.
     #[must_use]
     pub(crate) fn max_delay(&self) -> Duration {
         Duration::from_micros(self.max_delay_us.load(Ordering::Relaxed))
@@ -109,7 +97,7 @@ impl Storage {
         self.is_quick.store(syncer.is_quick, Ordering::Relaxed);
         let sync_time = syncer.sync_time.get();
         let is_slow = sync_time >= GROUP_COMMIT_MIN_SYNC;
-        let max_delay = if is_slow && self.has_no_flush_delay && !syncer.overlaps() {
+        let max_delay = if is_slow && self.has_no_flush_delay {
             sync_time.min(GROUP_COMMIT_WAIT)
         } else {
             Duration::ZERO
@@ -120,7 +108,6 @@ impl Storage {
 
     /// Writes and syncs a batch on the caller's thread. The storage thread must be idle.
     pub(crate) fn write_now(&self, batch: &mut Vec<StorageInput>) {
-        let _batch_guard = self.batch_lock.lock();
         // Only records are written inline, so the batch can't stop the thread.
         let _ = self.work(&mut self.syncer.lock(), batch);
     }
@@ -136,13 +123,11 @@ impl Storage {
         // Count this as a job, so that the replica thread queues its batches instead of blocking on
         // the lock.
         self.pending_jobs.fetch_add(1, Ordering::AcqRel);
-        let batch_guard = self.batch_lock.lock();
         let mut syncer = self.syncer.lock();
-        self.await_syncs(&mut syncer);
         let LogSyncer { shared, worker, .. } = &mut *syncer;
         let result = shared.sync_timer.measure(|| work(worker.store()));
         syncer.publish_health();
-        drop((syncer, batch_guard));
+        drop(syncer);
         self.pending_jobs.fetch_sub(1, Ordering::AcqRel);
         result
     }
@@ -154,17 +139,12 @@ impl Storage {
 
     /// Runs the storage thread until the server stops.
     pub(crate) fn run(&self) {
-        std::thread::scope(|scope| self.serve(SyncThreads::new(scope)));
-    }
-
-    fn serve<'env>(&'env self, mut threads: SyncThreads<'_, 'env>) {
         let mut batch = Vec::new();
         let mut more = Vec::new();
         let mut last_sync = Instant::now();
         let mut shrink_timer = ShrinkTimer::default();
         loop {
             self.queue.take(limits::SPARE_BUFFER_LIFETIME, &mut batch);
-            let batch_guard = self.batch_lock.lock();
             let mut syncer = self.syncer.lock();
             if shrink_timer.is_due(syncer.shared.clock.now()) {
                 self.queue.shrink_to_fit();
@@ -176,10 +156,6 @@ impl Storage {
             }
             if batch.is_empty() {
                 continue;
-            }
-            if self.await_overlap(&mut syncer) {
-                self.queue.take(Duration::ZERO, &mut more);
-                batch.append(&mut more);
             }
             let mut catch_up_deadline = None;
             while let Some(wait) = syncer
@@ -193,23 +169,17 @@ impl Storage {
                 batch.append(&mut more);
             }
             let count = batch.len();
-            let is_done = self.try_overlapping_sync(&mut threads, &mut syncer, &mut batch);
-            if !is_done && self.work(&mut syncer, &mut batch).is_break() {
+            if self.work(&mut syncer, &mut batch).is_break() {
                 return;
             }
-            drop((syncer, batch_guard));
+            drop(syncer);
             self.pending_jobs.fetch_sub(count, Ordering::AcqRel);
             last_sync = Instant::now();
         }
     }
 
     /// Executes a batch of jobs, and makes its records durable. Breaks if the thread must stop.
-    fn work(
-        &self,
-        syncer: &mut MutexGuard<'_, LogSyncer>,
-        batch: &mut Vec<StorageInput>,
-    ) -> ControlFlow<()> {
-        self.await_syncs(syncer);
+    fn work(&self, syncer: &mut LogSyncer, batch: &mut Vec<StorageInput>) -> ControlFlow<()> {
         syncer.accept(batch);
         let timer = Arc::clone(&syncer.shared.sync_timer);
         let flow = timer.measure(|| syncer.run_to_end());
@@ -231,11 +201,6 @@ struct LogSyncer {
     group_commit: GroupCommit,
     /// A sync that takes longer causes a warning.
     warning_threshold: Duration,
-    /// The records of the overlapping syncs, the oldest first.
-    syncing: VecDeque<Group>,
-    /// The indexes of the sync threads that are idle.
-    idle_threads: Vec<usize>,
-    overlap: Overlap,
     /// How long it takes to write and sync a group.
     sync_time: RecentMedian,
     /// How long it last took to make an epoch durable, which is one sync.
@@ -256,9 +221,6 @@ impl LogSyncer {
             queued_at: VecDeque::new(),
             group_commit: config.group_commit,
             warning_threshold: Duration::from_millis(config.fsync_warning_threshold_ms),
-            syncing: VecDeque::new(),
-            idle_threads: Vec::new(),
-            overlap: Overlap::default(),
             sync_time: RecentMedian::default(),
             epoch_sync_time: Duration::ZERO,
             unwritten_bytes: Arc::default(),
@@ -321,19 +283,14 @@ impl LogSyncer {
         *batch = std::mem::replace(&mut self.jobs, std::mem::take(batch).into()).into();
     }
 
-    /// Executes all jobs on this thread. No overlapping sync may be in progress. Breaks if the thread
-    /// must stop.
+    /// Executes all jobs on this thread. Breaks if the thread must stop.
     fn run_to_end(&mut self) -> ControlFlow<()> {
         loop {
             let began = Instant::now();
-            match or_abort(
-                self.worker
-                    .run(&mut self.jobs, SyncMode::Blocking, &mut self.host),
-            ) {
+            match or_abort(self.worker.run(&mut self.jobs, &mut self.host)) {
                 Step::Idle => {}
                 Step::Sync(batch) => self.sync(batch, began),
                 Step::Execute(job) => self.execute(job)?,
-                Step::AwaitSyncs | Step::BeginSync(..) => unreachable!("no syncs overlap"),
             }
             if self.jobs.is_empty() {
                 return ControlFlow::Continue(());
@@ -371,34 +328,16 @@ impl LogSyncer {
 
     /// Syncs the records that have been written since `began`, and reports that they are durable.
     fn sync(&mut self, batch: Batch, began: Instant) {
-        let written = Instant::now();
-        let group = self.begin_group(batch, began, written);
-        or_abort(self.worker.sync(&mut self.host));
-        let now = Instant::now();
-        self.overlap.on_sync(now - written, true, now);
-        self.report_durable(&group, now);
-    }
-
-    /// Starts to measure the sync of records that were written between `began` and `written`.
-    fn begin_group(&mut self, batch: Batch, began: Instant, written: Instant) -> Group {
         self.shared
             .stats
             .sync_process_time
-            .add(in_ms(written - began));
-        let includes_preallocation = self.worker.store().syncs_zeros();
-        Group {
-            batch,
-            began,
-            includes_preallocation,
-        }
-    }
-
-    fn report_durable(&mut self, group: &Group, now: Instant) {
-        let Batch { last, bytes, .. } = group.batch;
+            .add(in_ms(began.elapsed()));
+        or_abort(self.worker.sync(&mut self.host));
+        let Batch { last, bytes, .. } = batch;
         self.shared.sync_timer.restart();
         self.unwritten_bytes.fetch_sub(bytes, Ordering::SeqCst);
         if self.worker.keeps_log() {
-            self.measure_sync(group, now);
+            self.measure_sync(batch, began.elapsed());
             self.note_durable(last);
             if let Some(backup) = &self.shared.backup {
                 backup.add_logged_bytes(bytes as u64);
@@ -412,17 +351,14 @@ impl LogSyncer {
         self.shared.inbox.push(Input::Event(event));
     }
 
-    fn measure_sync(&mut self, group: &Group, ended: Instant) {
-        // The duration includes the writes, because with direct I/O they also wait for the disk.
-        let took = ended - group.began;
-        if !group.includes_preallocation {
-            self.is_quick = took <= limits::QUICK_SYNC;
-        }
+    /// `took` includes the writes, because with direct I/O they also wait for the disk.
+    fn measure_sync(&mut self, batch: Batch, took: Duration) {
+        self.is_quick = took <= limits::QUICK_SYNC;
         self.sync_time.add(took);
-        self.record_sync_stats(took, group.batch.records as u64);
+        self.record_sync_stats(took, batch.records as u64);
         let now = self.shared.clock.now();
         let mut times = ValueBatcher::new(&self.shared.stats.sync_queue_and_flush_time);
-        for queued in self.queued_at.drain(..group.batch.records) {
+        for queued in self.queued_at.drain(..batch.records) {
             times.add(now.millis_since(queued));
         }
     }
@@ -452,15 +388,21 @@ impl LogSyncer {
     }
 }
 
-/// Records whose sync is in progress.
-#[derive(Debug)]
-struct Group {
-    batch: Batch,
-    /// When the worker began to write the records.
-    began: Instant,
-    /// Whether the sync also flushes the zeros that preallocate log space, which makes it unusually
-    /// slow.
-    includes_preallocation: bool,
+/// The median of the last seven durations, which ignores a stall or the first sync of a new log.
+#[derive(Debug, Default)]
+struct RecentMedian([Duration; 7]);
+
+impl RecentMedian {
+    fn add(&mut self, time: Duration) {
+        self.0.rotate_right(1);
+        self.0[0] = time;
+    }
+
+    fn get(&self) -> Duration {
+        let mut sorted = self.0;
+        sorted.sort_unstable();
+        sorted[sorted.len() / 2]
+    }
 }
 
 #[cfg(test)]

@@ -6,16 +6,12 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::LazyLock;
 
 use crate::aligned_buffer::AlignedBuffer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 
 /// A memory alignment, in bytes, that satisfies direct I/O on any device.
 const ALIGNMENT: usize = 4096;
-
-/// A source of zeros for padding. It's never modified, so it takes no physical memory.
-static ZEROS: LazyLock<AlignedBuffer> = LazyLock::new(|| AlignedBuffer::new(2 << 20, ALIGNMENT));
 
 /// A new file to which bytes are appended.
 pub struct AppendFile {
@@ -100,24 +96,6 @@ impl AppendFile {
         Ok(())
     }
 
-    /// Writes zeros after the end, up to `until` rounded up to a block, and returns where they end.
-    pub(super) fn zero_until(&mut self, until: u64) -> io::Result<u64> {
-        let block = self
-            .direct
-            .as_ref()
-            .map_or(1, |blocks| blocks.block_size as u64);
-        let mut at = self.end.next_multiple_of(block);
-        let until = until.next_multiple_of(block);
-        while at < until {
-            let left = usize::try_from(until - at).unwrap_or(usize::MAX);
-            let zeros = ZEROS.bytes();
-            let zeros = zeros.get(..left).unwrap_or(zeros);
-            self.file.write_at(at, zeros)?;
-            at += zeros.len() as u64;
-        }
-        Ok(until)
-    }
-
     /// Extends the file with zeros, or removes zeros after the end.
     ///
     /// # Errors
@@ -189,19 +167,14 @@ mod tests {
         content
     }
 
-    /// Appends pieces of the given lengths, each followed by the given number of zeros, and checks
-    /// the whole file each time.
-    fn append(disk: &dyn Disk, path: &Path, mode: OpenMode, pieces: &[(usize, u64)]) {
+    /// Appends pieces of the given lengths, and checks the whole file each time.
+    fn append(disk: &dyn Disk, path: &Path, mode: OpenMode, pieces: &[usize]) {
         let mut file = AppendFile::create(disk, path, mode, 2000, &[]).unwrap();
         let mut expected = Vec::new();
-        for (at, (len, zeros)) in pieces.iter().enumerate() {
+        for (at, len) in pieces.iter().enumerate() {
             let piece = vec![u8::try_from(at + 1).unwrap(); *len];
             file.append(&piece).unwrap();
             expected.extend(piece);
-            if *zeros > 0 {
-                let until = file.zero_until(file.end() + zeros).unwrap();
-                assert!(until >= file.end() + zeros);
-            }
             file.sync_data().unwrap();
             let mut found = read(disk, path);
             let padding = found.split_off(expected.len());
@@ -213,7 +186,7 @@ mod tests {
     proptest! {
         #[test]
         fn files_written_in_blocks_have_the_same_content(
-            pieces in prop::collection::vec((0_usize..6000, 0_u64..9000), 1..12),
+            pieces in prop::collection::vec(0_usize..6000, 1..12),
         ) {
             let dir = tempfile::tempdir().unwrap();
             for mode in [OpenMode::Create, OpenMode::CreateDirect] {

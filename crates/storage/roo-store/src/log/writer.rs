@@ -3,7 +3,6 @@
 //! After a failed write or sync, the writer refuses all further work: it can't know what reached
 //! the disk without reading it again.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,7 +13,6 @@ use crate::encryption::FileCipher;
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, log_name};
 use crate::log::append_file::AppendFile;
-use crate::log::pending_sync::{FinishedSync, PendingSync, PendingSyncs};
 use crate::log::sealing::{begin_log, seal_records};
 use crate::log::truncate::truncate;
 use crate::replaced_files::ReplacedDir;
@@ -49,41 +47,13 @@ const PADDING_MARGIN: u64 = 4096;
 /// Maximum size of one write.
 const MAX_WRITE_BYTES: usize = 1 << 20;
 
-/// Writes of at most this many bytes go into space that was filled with zeros beforehand. Syncing a
-/// few kilobytes into unallocated space also waits for the file system's journal: on ext4, 195 us
-/// instead of 130 us. Larger writes skip this, because they pay for the journal only once for many
-/// records.
-const SMALL_WRITE: usize = 16 << 10;
-
-/// How many zeros to write ahead at a time. With writes of 4 KiB, one sync in 480 includes them; it
-/// took 2.5 ms through the page cache. Steps of [`FEW_ZEROS_AHEAD`] cost only 350 us each, but hit
-/// one sync in 60, and so determined the 99th percentile for eight clients.
-const ZEROS_AHEAD: u64 = 2 << 20;
-
-/// Above this average write size, [`ZEROS_AHEAD`] is used up in fewer than 200 writes, and the slow
-/// syncs affect the 99th percentile: with fifty clients it was 2.7 ms instead of 1.3 ms. Smaller
-/// steps are better then.
-const AVERAGE_WRITE: u64 = 10 << 10;
-
-/// How many zeros to write ahead when the average write is larger than [`AVERAGE_WRITE`].
-const FEW_ZEROS_AHEAD: u64 = 256 << 10;
-
 struct OpenLog {
     path: PathBuf,
     file: AppendFile,
     cipher: Option<FileCipher>,
     size: u64,
-    /// Up to this offset, the disk holds records or zeros, not just reserved space.
-    zeroed: u64,
-    /// The bytes and the number of writes since the last zeros were written.
-    since_zeros: (u64, u64),
-    /// Whether some of the zeros aren't synced yet.
-    has_new_zeros: bool,
     /// The zxid of the first record, while the file's directory entry hasn't been synced yet.
     first_zxid_if_new: Option<Zxid>,
-    /// The [`Disk::file_id`] at creation, to detect that `path` has been replaced by another file.
-    id: Option<String>,
-    syncs: PendingSyncs,
 }
 
 /// Makes all logs of a directory durable. Needed if they were written without
@@ -186,11 +156,6 @@ impl LogWriter {
         Self::grow(self.options.preallocate, &mut log, end)?;
         log.file.append(records).at("write", &log.path)?;
         log.size = log.size.max(end);
-        log.since_zeros.0 += records.len() as u64;
-        log.since_zeros.1 += 1;
-        if records.len() <= SMALL_WRITE {
-            Self::zero_ahead(&mut log)?;
-        }
         self.open = Some(log);
         Ok(())
     }
@@ -204,10 +169,6 @@ impl LogWriter {
     }
 
     fn sync_file(&mut self, log: &mut OpenLog) -> Result<(), StoreError> {
-        if !log.syncs.is_empty() {
-            return Err(io::Error::other("an earlier sync hasn't ended")).at("sync", &log.path);
-        }
-        log.has_new_zeros = false;
         if !self.options.force_sync {
             return Ok(());
         }
@@ -237,15 +198,10 @@ impl LogWriter {
             AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header).at("create", &path)?;
         let size = file.end();
         Ok(OpenLog {
-            id: disk.file_id(&path).ok(),
-            syncs: PendingSyncs::default(),
             path,
             file,
             cipher,
             size,
-            zeroed: size,
-            since_zeros: (0, 0),
-            has_new_zeros: false,
             first_zxid_if_new: Some(first),
         })
     }
@@ -271,32 +227,6 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Fills the next part of the padding with zeros, unless the last write still fit into the
-    /// previous zeros.
-    fn zero_ahead(log: &mut OpenLog) -> Result<(), StoreError> {
-        let position = log.file.end();
-        if position <= log.zeroed {
-            return Ok(());
-        }
-        let (bytes, writes) = std::mem::take(&mut log.since_zeros);
-        let step = if bytes <= AVERAGE_WRITE * writes {
-            ZEROS_AHEAD
-        } else {
-            FEW_ZEROS_AHEAD
-        };
-        let until = log.size.min(position + step);
-        log.zeroed = log.file.zero_until(until).at("write", &log.path)?;
-        log.has_new_zeros = log.zeroed > position;
-        Ok(())
-    }
-
-    /// Whether the next sync includes zeros, so that its duration says little about the disk's
-    /// latency.
-    #[must_use]
-    pub fn syncs_zeros(&self) -> bool {
-        self.open.as_ref().is_some_and(|log| log.has_new_zeros)
-    }
-
     /// Makes everything appended durable.
     ///
     /// # Errors
@@ -314,44 +244,6 @@ impl LogWriter {
             }
             Ok(())
         })
-    }
-
-    /// Begins a sync of everything appended, which ends with the record `upto`. Returns `None` if that
-    /// takes more than one sync of the open file, so that [`Self::sync`] must do it. Only
-    /// [`Self::append`] and further syncs of this kind are allowed until it has ended.
-    pub fn begin_sync(&mut self, upto: Zxid) -> Option<PendingSync> {
-        let (log, limit) = (self.open.as_mut()?, self.options.size_limit);
-        let is_full = limit > 0 && log.file.end() > limit;
-        if !self.options.force_sync
-            || self.failed.is_some()
-            || log.first_zxid_if_new.is_some()
-            || is_full
-        {
-            return None;
-        }
-        let sync = log.syncs.begin(upto, || {
-            let file = self.disk.open(&log.path, OpenMode::Modify).ok()?;
-            (self.disk.file_id(&log.path).ok()? == *log.id.as_ref()?).then_some(file)
-        })?;
-        log.has_new_zeros = false;
-        Some(sync)
-    }
-
-    /// Ends a sync. Returns up to where the log is durable, if that has changed.
-    ///
-    /// # Errors
-    /// If the sync has failed, and on every later call.
-    pub fn end_sync(&mut self, finished: FinishedSync) -> Result<Option<Zxid>, StoreError> {
-        self.run_unless_failed(|this| match &mut this.open {
-            Some(log) => log.syncs.end(finished).at("sync", &log.path),
-            None => Err(io::Error::other("the log was closed meanwhile")).at("sync", &this.dir),
-        })
-    }
-
-    /// Whether a sync has begun and not ended.
-    #[must_use]
-    pub fn is_syncing(&self) -> bool {
-        self.open.as_ref().is_some_and(|log| !log.syncs.is_empty())
     }
 
     /// If a new log has become durable since the last call, returns its first zxid. Always `None`
@@ -403,55 +295,6 @@ mod tests {
     use crate::disk::OsDisk;
     use crate::log::FILE_HEADER_LEN;
     use crate::sim_disk::SimDisk;
-
-    /// How many bytes of a new log are allocated after its last record, after writes of these
-    /// sizes.
-    fn held_behind(direct: bool, writes: &[usize]) -> u64 {
-        let dir = tempfile::tempdir().unwrap();
-        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-        let options = LogOptions {
-            direct,
-            ..LogOptions::default()
-        };
-        let mut writer = LogWriter::new(Arc::clone(&disk), dir.path().to_owned(), options);
-        let mut end = FILE_HEADER_LEN as u64;
-        for bytes in writes {
-            writer.append(Zxid(1), &vec![1; *bytes]).unwrap();
-            writer.sync().unwrap();
-            end += *bytes as u64;
-        }
-        let path = dir.path().join(log_name(Zxid(1)));
-        let file = disk.open(&path, OpenMode::Read).unwrap();
-        let mut at = end.next_multiple_of(1 << 12);
-        while file.data_from(at).unwrap() == at {
-            at += 1 << 12;
-        }
-        at - end
-    }
-
-    #[test]
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs to find holes")]
-    fn only_small_records_have_zeros_written_ahead() {
-        for direct in [false, true] {
-            assert!(held_behind(direct, &[100]) >= ZEROS_AHEAD);
-            assert!(held_behind(direct, &[SMALL_WRITE]) >= FEW_ZEROS_AHEAD);
-            assert!(held_behind(direct, &[SMALL_WRITE + 1]) < FEW_ZEROS_AHEAD / 2);
-        }
-    }
-
-    #[test]
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs to find holes")]
-    fn small_records_among_large_ones_find_fewer_zeros() {
-        for direct in [false, true] {
-            let large = usize::try_from(2 * ZEROS_AHEAD).unwrap();
-            let held = held_behind(direct, &[100, large, 100]);
-            assert!((FEW_ZEROS_AHEAD..ZEROS_AHEAD / 2).contains(&held), "{held}");
-            // Only writes since the last zeros count towards the average.
-            let small = [1000; 300];
-            let held = held_behind(direct, &[&[100, large][..], &small[..]].concat());
-            assert!(held > ZEROS_AHEAD / 2, "{held}");
-        }
-    }
 
     #[test]
     fn a_device_with_larger_blocks_is_written_through_the_cache() {

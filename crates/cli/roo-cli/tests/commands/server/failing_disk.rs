@@ -14,7 +14,7 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
 
-use roo_testkit::disk::{failing_library, files_by_zxid, slow_disk};
+use roo_testkit::disk::{files_by_zxid, slow_disk};
 use roo_testkit::servers::four_letter_word;
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
@@ -181,59 +181,13 @@ fn a_failed_sync_acknowledges_nothing_and_stops_the_server() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-fn a_failed_overlapping_sync_acknowledges_nothing_and_stops_the_server() {
-    let (dir, other) = (configured(""), tempfile::tempdir().unwrap());
-    let from = dir.path().join("broken");
-    let mut environment = slow_disk(dir.path(), Duration::from_millis(5), true).unwrap();
-    let preload = environment.iter_mut().find(|it| it.0 == "LD_PRELOAD");
-    let (_, libraries) = preload.unwrap();
-    libraries.push(":");
-    libraries.push(failing_library(other.path()).unwrap());
-    let mut command = server_command(dir.path());
-    command.envs(environment);
-    command.env("FAULT", "sync").env("FAULT_FROM", &from);
-    let server = Server::start(command);
-
-    let tasks = format!("/proc/{}/task", server.id());
-    let address = server.address;
-    let breaks = || {
-        // The other clients may write in step, so that no write arrives during a sync.
-        let [mut first, mut second] = [(); 2].map(|()| Session::open(address).unwrap());
-        await_true("two syncs overlap", || {
-            first.send(1, op::SET_DATA, &wire::set("/", b"")).unwrap();
-            second.exists("/").unwrap();
-            second.set("/", b"").unwrap();
-            first.receive(1).unwrap();
-            let tasks = fs::read_dir(&tasks).unwrap().flatten();
-            let mut names =
-                tasks.filter_map(|task| fs::read_to_string(task.path().join("comm")).ok());
-            names.any(|name| name.contains("roo-sync-0"))
-        });
-        fs::write(&from, "").unwrap();
-    };
-    let acknowledged = write_until_it_ends(server.address, Some(&breaks));
-    assert_clear_end(&server.ended(), &["sync", "Input/output error"]);
-    assert_eq!(acknowledged.len(), CLIENTS * 20);
-    assert_nothing_is_missing(dir.path(), &acknowledged);
-}
-
-#[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
 fn a_full_disk_acknowledges_nothing_and_stops_the_server() {
     fails("space", 0, &["write", "No space left on device"]);
 }
 
-/// Whether the process has needed a second thread for syncs.
-fn has_overlapped_syncs(server: &Server) -> bool {
-    let threads = fs::read_dir(format!("/proc/{}/task", server.id())).unwrap();
-    let name = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("comm")).ok();
-    let mut names = threads.flatten().filter_map(name);
-    names.any(|name| name.trim() == "roo-sync-1")
-}
-
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
-fn a_kill_during_overlapping_syncs_and_snapshots_loses_no_acknowledged_write() {
+fn a_kill_during_slow_syncs_and_snapshots_loses_no_acknowledged_write() {
     let dir = configured("snapCount=100\npreAllocSize=64\n");
     let mut command = server_command(dir.path());
     command.envs(slow_disk(dir.path(), Duration::from_millis(20), true).unwrap());
@@ -247,7 +201,6 @@ fn a_kill_during_overlapping_syncs_and_snapshots_loses_no_acknowledged_write() {
         })
     };
     let clients: Vec<_> = (0..CLIENTS).map(write).collect();
-    await_true("syncs overlap", || has_overlapped_syncs(&server));
     let snapshots = || files_by_zxid(&dir.path().join("data"), "snapshot").unwrap();
     await_true("it has taken snapshots", || snapshots().len() >= 3);
     signal(server.id(), "KILL");
