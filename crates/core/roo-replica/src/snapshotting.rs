@@ -2,10 +2,6 @@
 //! random, so that the servers of an ensemble don't all take their snapshots at the same time.
 //! Java: `SyncRequestProcessor.shouldSnapshot`.
 
-/// A large tree may log one record per this many znodes between snapshots. Replaying a record takes
-/// as long as loading a few znodes, so the replay adds at most about 50 % to the startup time.
-const ZNODES_PER_RECORD: u64 = 10;
-
 /// A snapshot is due when a start would need this many logs. Each restart adds a log, and cleanup
 /// scripts for Apache ZooKeeper, which takes a snapshot at every start, often keep only three.
 const MAX_LOGS: usize = 3;
@@ -25,14 +21,14 @@ pub(crate) struct SnapshotSchedule {
     count_due: u64,
     /// The interval ends when `bytes` exceeds this random threshold.
     bytes_due: u64,
-    /// The number of znodes; 0 unless the snapshot interval scales with the size of the tree.
-    znodes: u64,
-    /// The records and bytes in finished intervals since the last complete snapshot began.
-    logged: (u64, u64),
+    /// The size of a snapshot; 0 unless the interval scales with the size of the tree.
+    snapshot_bytes: u64,
+    /// The bytes in finished intervals since the last complete snapshot began.
+    logged: u64,
     /// The part of `logged` that the running snapshot contains.
     ///
-    /// Invariant: neither number exceeds its counterpart in `logged`.
-    covered: (u64, u64),
+    /// Invariant: `covered <= logged`.
+    covered: u64,
     /// The records and bytes replayed at startup, until `on_serving` counts them.
     replayed: (u64, u64),
     /// The number of logs that were replayed at startup; 0 once a snapshot has begun.
@@ -59,9 +55,9 @@ impl SnapshotSchedule {
             bytes: 0,
             count_due: 0,
             bytes_due: 0,
-            znodes: 0,
-            logged: (0, 0),
-            covered: (0, 0),
+            snapshot_bytes: 0,
+            logged: 0,
+            covered: 0,
             replayed: (0, 0),
             replayed_logs: 0,
             has_new_log: false,
@@ -76,7 +72,7 @@ impl SnapshotSchedule {
     /// Checks the invariants.
     pub(crate) fn check(&self) {
         assert!(
-            self.covered.0 <= self.logged.0 && self.covered.1 <= self.logged.1,
+            self.covered <= self.logged,
             "the snapshot covers more than was logged"
         );
         assert!(
@@ -109,7 +105,7 @@ impl SnapshotSchedule {
         let due =
             self.count > self.count_due || (self.bytes_limit > 0 && self.bytes > self.bytes_due);
         if due {
-            self.logged = (self.logged.0 + self.count, self.logged.1 + self.bytes);
+            self.logged += self.bytes;
             self.start_interval();
         }
         due
@@ -136,23 +132,21 @@ impl SnapshotSchedule {
 
     /// The leader's snapshot has replaced the log.
     pub(crate) const fn on_installed(&mut self) {
-        (self.logged, self.covered, self.replayed) = ((0, 0), (0, 0), (0, 0));
+        (self.logged, self.covered, self.replayed) = (0, 0, (0, 0));
         self.replayed_logs = 0;
     }
 
     /// Makes the intervals depend on the size of the tree.
-    pub(crate) const fn set_znodes(&mut self, znodes: usize) {
-        self.znodes = znodes as u64;
+    pub(crate) const fn set_snapshot_bytes(&mut self, bytes: u64) {
+        self.snapshot_bytes = bytes;
     }
 
-    /// Whether the log has grown enough to write the whole tree again. Otherwise the snapshots of a
-    /// large tree would follow each other without a break.
+    /// Whether the log has grown as large as a snapshot, so that snapshots at most double the bytes
+    /// that go to the disk. Up to a quarter more keeps the servers from taking theirs together.
     // Compat: C-349 Apache ZooKeeper's interval doesn't depend on the size of the tree.
     pub(crate) const fn is_worthwhile(&self) -> bool {
-        let (limit, (count, bytes)) = (self.znodes / ZNODES_PER_RECORD, self.logged);
-        limit <= self.count_limit
-            || count > limit / 2 + limit / 2 * (self.jitter % 100) / 100
-            || (self.bytes_limit > 0 && bytes > self.bytes_limit / 2)
+        self.logged >= self.snapshot_bytes + self.snapshot_bytes / 4 * (self.jitter % 100) / 100
+            || (self.bytes_limit > 0 && self.logged > self.bytes_limit / 2)
     }
 
     /// Returns whether a snapshot can start now, and marks it as running.
@@ -173,9 +167,9 @@ impl SnapshotSchedule {
 
     /// Marks the running snapshot as finished. Returns whether another one must follow.
     pub(crate) fn on_ended(&mut self, is_written: bool) -> bool {
-        let (count, bytes) = core::mem::take(&mut self.covered);
+        let covered = core::mem::take(&mut self.covered);
         if is_written {
-            self.logged = (self.logged.0 - count, self.logged.1 - bytes);
+            self.logged -= covered;
             self.jitter = self.random;
         }
         self.is_running = false;
@@ -203,10 +197,10 @@ mod tests {
         assert!((5..=11).contains(&appended), "{appended}");
     }
 
-    /// A schedule that waits for 5,000 to 10,000 records.
+    /// A schedule that waits for 8,000 to 10,000 bytes.
     fn of_a_large_tree() -> SnapshotSchedule {
         let mut schedule = SnapshotSchedule::new(100, 0, 7);
-        schedule.set_znodes(100_000);
+        schedule.set_snapshot_bytes(8_000);
         schedule
     }
 
@@ -272,19 +266,19 @@ mod tests {
     }
 
     #[test]
-    fn a_large_tree_waits_for_more_records_or_enough_bytes() {
-        let snapshots = |znodes, record_bytes| {
+    fn a_large_tree_waits_for_a_log_of_its_own_size() {
+        let snapshots = |snapshot_bytes, record_bytes| {
             let mut schedule = SnapshotSchedule::new(100, 1_000_000, 7);
-            schedule.set_znodes(znodes);
+            schedule.set_snapshot_bytes(snapshot_bytes);
             let mut takes = || {
                 let is_due = schedule.on_append(record_bytes) && schedule.is_worthwhile();
                 is_due && schedule.try_start() && !schedule.on_ended(true)
             };
             (0..100_000).filter(|_| takes()).count()
         };
-        assert_eq!(snapshots(1_000, 1), snapshots(0, 1));
+        assert_eq!(snapshots(40, 1), snapshots(0, 1));
         assert!(snapshots(0, 1) >= 1_000);
-        assert!((9..=20).contains(&snapshots(100_000, 1)));
-        assert!((99..=200).contains(&snapshots(100_000, 1_000)));
+        assert!((7..=10).contains(&snapshots(10_000, 1)));
+        assert!((99..=200).contains(&snapshots(1 << 30, 1_000)));
     }
 }

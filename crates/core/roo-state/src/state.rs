@@ -254,6 +254,14 @@ impl State {
         self.tree.sessions_with_ephemerals()
     }
 
+    /// Estimates the size in bytes of an uncompressed snapshot.
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> u64 {
+        /// Two lengths, the ACL's number, and the stat. Java: `DataNode.serialize`.
+        const NODE_BYTES: u64 = 4 + 4 + 8 + 60;
+        self.tree.data_size() + self.tree.node_count() as u64 * NODE_BYTES
+    }
+
     /// The number of ephemeral nodes.
     #[must_use]
     pub const fn ephemeral_count(&self) -> usize {

@@ -221,7 +221,7 @@ settings! {
         /// Nodes that one of ClickHouse's reads may examine. 0 means no limit.
         "keeperExtensions.maxExaminedNodes" => keeper_max_examined: usize = 2000000, ceiling;
         /// Transactions between two snapshots. Less than 2 counts as 2. Unless it's set, a server
-        /// waits for up to a tenth as many as it has znodes, if that is more.
+        /// also waits until the log is as large as a snapshot.
         "snapCount" => snap_count: u64 = 100000, raised_to(2, within(0..));
         /// Log size in KiB after which a snapshot is taken. 0 or less disables it.
         "snapSizeLimitInKb" => snap_size_limit: u64 = 4194304 << 10, kib, "4194304";

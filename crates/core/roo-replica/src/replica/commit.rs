@@ -120,7 +120,9 @@ impl Replica {
             }
         }
         if self.server.config.scales_snap_count {
-            self.server.snapshotting.set_znodes(state.tree.node_count());
+            self.server
+                .snapshotting
+                .set_snapshot_bytes(state.snapshot_bytes());
         }
         self.send_snapshots(state);
         self.server

@@ -17,7 +17,7 @@ use roo_store::snapshot_file::SnapshotReader;
 use thiserror::Error;
 
 use super::Admin;
-use crate::storage::disk_space::{self, snapshot_bytes};
+use crate::storage::disk_space;
 use crate::storage::load_settings;
 
 /// The maximum size of a node or ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more.
@@ -74,7 +74,7 @@ impl Admin {
         state.set_last_zxid(zxid);
         let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
         let compression = self.config.snapshot_compression;
-        disk_space::fits(disk, dir, snapshot_bytes(&state), compression)
+        disk_space::fits(disk, dir, state.snapshot_bytes(), compression)
             .map_err(|shortage| RestoreError::NoSpace(shortage.needed >> 20))?;
         // This is the commit point: once the snapshot is complete, the next start loads it, because
         // its zxid is the highest.

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use roo_base::limits;
 use roo_proto::ids::Time;
-use roo_state::state::State;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, Space};
 use roo_store::file_name::{Compression, list_snapshots};
@@ -17,10 +16,6 @@ const WARNING_THRESHOLDS_PERCENT: [u64; 2] = [20, 10];
 
 /// How often a warning is repeated while the space is low.
 const DAY_MS: u64 = 24 * 3_600_000;
-
-/// Bytes of a node in a snapshot besides its path and data: two lengths, the ACL's number, and the
-/// stat. Java: `DataNode.serialize`.
-const NODE_BYTES: u64 = 4 + 4 + 8 + 60;
 
 /// Checks regularly how full the disks of the data directory are.
 #[derive(Debug, Default)]
@@ -93,12 +88,6 @@ fn warn(dir: &Path, space: Space, limit: u64) {
 pub struct SnapshotTooLarge {
     pub needed: u64,
     pub free: u64,
-}
-
-/// Estimates the size in bytes of an uncompressed snapshot.
-#[must_use]
-pub fn snapshot_bytes(state: &State) -> u64 {
-    state.tree.data_size() + state.tree.node_count() as u64 * NODE_BYTES
 }
 
 /// Checks whether a snapshot of this uncompressed size fits on the disk and leaves space for the

@@ -40,7 +40,7 @@ use tokio::sync::oneshot;
 
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
-use crate::storage::disk_space::{self, snapshot_bytes};
+use crate::storage::disk_space;
 
 /// Nodes written to a snapshot before others may use the state.
 const SNAPSHOT_SLICE_NODES: usize = 256;
@@ -235,7 +235,7 @@ impl SnapshotThread {
         let mut pace = WriteRate::SLOWEST;
         let (begin, bytes) = {
             let state = self.shared.state.read();
-            (state.last_zxid(), snapshot_bytes(&state))
+            (state.last_zxid(), state.snapshot_bytes())
         };
         let log_ratio = || self.log_bytes_after(begin) / bytes.max(1);
         let mut is_stalled = false;
@@ -326,7 +326,7 @@ impl SnapshotThread {
         let shared = &self.shared;
         let fits = || {
             let compression = shared.config.lock().snapshot_compression;
-            let bytes = snapshot_bytes(&shared.state.read());
+            let bytes = shared.state.read().snapshot_bytes();
             let dir = &shared.dir.snapshots;
             disk_space::fits(shared.disk.as_ref(), dir, bytes, compression)
         };
