@@ -24,6 +24,7 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::Compression;
 use roo_store::history::HistoryReader;
+use roo_store::log::filler::LogFiller;
 use roo_store::log::writer::LogOptions;
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
@@ -132,6 +133,8 @@ pub struct Storage {
     pub host: SimHost,
     /// `None` while the process is down.
     worker: Option<StorageWorker>,
+    /// Takes a step after each sync, in some seeds.
+    filler: Option<LogFiller>,
     /// The jobs that wait for the worker.
     pub jobs: VecDeque<Job>,
     /// The work that waits for [`SNAPSHOT_LANE`] and [`READ_LANE`].
@@ -170,6 +173,7 @@ impl Storage {
                 installed: None,
             },
             worker: None,
+            filler: None,
             jobs: VecDeque::new(),
             queues: Default::default(),
             busy: Default::default(),
@@ -240,13 +244,18 @@ impl Storage {
             &|_| false,
         )?;
         let node = startup.load(&mut loaded)?;
-        let (node, worker) = node.finish(TreeSummary {
+        let (node, mut worker) = node.finish(TreeSummary {
             nodes: loaded.entries.len(),
             is_untouched: loaded.entries.is_empty(),
         })?;
         node.create_database(|| {
             self.write_snapshot(Zxid::ZERO, &snapshot_body(Zxid::ZERO, &[], &self.initial))
         })?;
+        self.filler = worker
+            .store()
+            .log()
+            .filler()
+            .filter(|_| options.seed.is_multiple_of(3));
         self.worker = Some(worker);
         self.host.cluster_id = Some(Arc::clone(&node.cluster_id));
         self.host.durable_log = node.durable_log();
@@ -353,6 +362,11 @@ impl Storage {
         match work {
             Work::Sync(batch) => {
                 worker.sync(host)?;
+                if let Some(filler) = &mut self.filler
+                    && filler.fill(4096, 8192).is_err()
+                {
+                    filler.discard();
+                }
                 self.unwritten_bytes -= batch.bytes;
                 done.push(durable(batch.last));
             }

@@ -193,7 +193,7 @@ impl Server {
 
     /// Sends a record to the log. Returns whether a snapshot is due.
     pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes) -> bool {
-        // Only a snapshot begins a new log, so that the newest few logs reach back to a snapshot.
+        // An interval without a snapshot begins no log, so that the newest few logs reach back to one.
         let is_due = self.snapshotting.on_append(record.len()) && self.snapshotting.is_worthwhile();
         self.effects.push(Effect::Append { zxid, record });
         if is_due {

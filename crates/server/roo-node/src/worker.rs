@@ -41,7 +41,7 @@ pub enum Job<S> {
         /// When the job was created, for the caller's metrics.
         queued: Time,
     },
-    /// Start a new log file with the next record.
+    /// A snapshot begins, so the next record usually starts a new log file.
     Roll,
     /// Truncate the log, or change a small file.
     File(FileEffect),
@@ -312,7 +312,7 @@ impl StorageWorker {
                 self.unsynced.bytes += record.len();
                 Ok(None)
             }
-            Job::Roll => Ok(self.store.roll().map(|()| None)?),
+            Job::Roll => Ok(self.store.roll_for_snapshot().map(|()| None)?),
             Job::File(effect) => self.change_files(effect, host),
             Job::Install { link, zxid, source } => Ok(Some(Completion::Event(
                 self.install(link, zxid, source, host)?,

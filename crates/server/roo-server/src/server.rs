@@ -454,7 +454,7 @@ impl Starter {
         let (words, word_inbox) = mpsc::sync_channel(FOUR_LETTER_QUEUE);
         let (calls, call_inbox) = mpsc::sync_channel(ADMIN_QUEUE);
         let io_threads = self.io_threads(ports, polls, &(words, calls))?;
-        let storage_thread = Self::spawn_storage(&storage)?;
+        let storage_thread = self.spawn_storage(&storage, &mut threads)?;
         let slices = peers.as_ref().map(|peers| Arc::clone(&peers.inbox.slices));
 
         let history = self.spawn_log_readers(links.as_ref(), &storage, &mut threads)?;
@@ -633,7 +633,14 @@ impl Starter {
         host
     }
 
-    fn spawn_storage(storage: &Arc<Storage>) -> io::Result<JoinHandle<()>> {
+    fn spawn_storage(
+        &self,
+        storage: &Arc<Storage>,
+        threads: &mut Vec<JoinHandle<()>>,
+    ) -> io::Result<JoinHandle<()>> {
+        if let Some(filler) = storage.filler().filter(|_| self.node.has_disk_space) {
+            threads.push(spawn("filler", filler)?);
+        }
         let storage = Arc::clone(storage);
         spawn("storage", move || {
             let _guard = ExitOnPanic("storage");

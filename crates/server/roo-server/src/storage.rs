@@ -2,7 +2,7 @@
 //! snapshots.
 //!
 //! - [`loading`][]: loads the state
-//! - `storage_thread`: writes the log
+//! - `storage_thread`: writes the log, and `filler_thread` prepares its next file
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
 //! - `host`: connects the storage worker of `roo-node` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
@@ -11,6 +11,7 @@
 
 pub(crate) mod backup;
 pub mod disk_space;
+mod filler_thread;
 pub(crate) mod host;
 pub mod loading;
 

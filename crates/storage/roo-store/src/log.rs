@@ -10,6 +10,7 @@
 //! payloads look different: see [`crate::encryption`].
 
 pub mod append_file;
+pub mod filler;
 pub mod reader;
 pub mod record;
 pub(crate) mod sealing;

@@ -221,11 +221,28 @@ impl Store {
         Ok(())
     }
 
+    /// Like [`Self::roll`], but continues a log that has filled space left.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn roll_for_snapshot(&mut self) -> Result<(), StoreError> {
+        self.write()?;
+        self.log.roll_for_snapshot();
+        Ok(())
+    }
+
+    /// The log's writer.
+    #[must_use]
+    pub const fn log(&self) -> &LogWriter {
+        &self.log
+    }
+
     /// Makes the marks durable, before the server stops.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn close(&mut self) -> Result<(), StoreError> {
+        self.log.trim()?;
         self.state.is_closed = true;
         self.file.write_progress(&self.state)?;
         self.file.sync(self.disk.as_ref())?;

@@ -25,6 +25,7 @@ use roo_telemetry::stats::in_ms;
 
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
+use crate::storage::filler_thread::{self, Pacer};
 use crate::storage::host::{ServerHost, SnapshotSlices, or_abort};
 
 /// The maximum number of records that the replica thread writes and syncs itself while the storage
@@ -132,6 +133,16 @@ impl Storage {
         result
     }
 
+    /// The work of the thread that fills the next log, if one is needed. It ends after the storage thread.
+    pub(crate) fn filler(&self) -> Option<impl FnOnce() + use<>> {
+        let mut syncer = self.syncer.lock();
+        let is_needed = syncer.worker.keeps_log() && !syncer.shared.config.lock().is_temporary;
+        let filler = syncer.worker.store().log().filler().filter(|_| is_needed)?;
+        let (shared, (pacer, pieces)) = (Arc::clone(&syncer.shared), Pacer::new());
+        syncer.pacer = Some(pacer);
+        Some(move || filler_thread::run(&shared, filler, &pieces))
+    }
+
     /// Stops the storage thread after it has synced all records.
     pub(crate) fn stop(&self) {
         self.enqueue(&mut vec![StorageInput::Stop]);
@@ -170,6 +181,7 @@ impl Storage {
             }
             let count = batch.len();
             if self.work(&mut syncer, &mut batch).is_break() {
+                syncer.pacer = None;
                 return;
             }
             drop(syncer);
@@ -203,6 +215,7 @@ struct LogSyncer {
     warning_threshold: Duration,
     /// How long it takes to write and sync a group.
     sync_time: RecentMedian,
+    pacer: Option<Pacer>,
     /// How long it last took to make an epoch durable, which is one sync.
     epoch_sync_time: Duration,
     unwritten_bytes: Arc<AtomicUsize>,
@@ -222,6 +235,7 @@ impl LogSyncer {
             group_commit: config.group_commit,
             warning_threshold: Duration::from_millis(config.fsync_warning_threshold_ms),
             sync_time: RecentMedian::default(),
+            pacer: None,
             epoch_sync_time: Duration::ZERO,
             unwritten_bytes: Arc::default(),
             is_quick: true,
@@ -349,6 +363,9 @@ impl LogSyncer {
         }
         let event = Event::LogDurable { upto: last };
         self.shared.inbox.push(Input::Event(event));
+        if let Some(pacer) = &mut self.pacer {
+            pacer.on_sync(batch, self.worker.store().log().has_filled_space(0));
+        }
     }
 
     /// `took` includes the writes, because with direct I/O they also wait for the disk.

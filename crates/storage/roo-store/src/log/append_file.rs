@@ -96,6 +96,24 @@ impl AppendFile {
         Ok(())
     }
 
+    /// Appends about `len` zeros in one direct write. The file must contain nothing else.
+    pub(super) fn append_zeros(&mut self, len: usize) -> io::Result<()> {
+        let blocks = self.direct.as_mut().ok_or(io::ErrorKind::Unsupported)?;
+        blocks.reserve(0, len);
+        let zeros = blocks.buffer.bytes();
+        let zeros = zeros
+            .get(..len.next_multiple_of(blocks.block_size))
+            .unwrap_or(zeros);
+        self.file.write_at(self.end, zeros)?;
+        self.end += zeros.len() as u64;
+        Ok(())
+    }
+
+    /// Makes the next append overwrite the beginning, and returns the length so far.
+    pub(super) fn rewind(&mut self) -> u64 {
+        std::mem::take(&mut self.end)
+    }
+
     /// Extends the file with zeros, or removes zeros after the end.
     ///
     /// # Errors

@@ -13,6 +13,7 @@ use crate::encryption::FileCipher;
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, log_name};
 use crate::log::append_file::AppendFile;
+use crate::log::filler::{LogFiller, NextLog};
 use crate::log::sealing::{begin_log, seal_records};
 use crate::log::truncate::truncate;
 use crate::replaced_files::ReplacedDir;
@@ -30,6 +31,14 @@ pub struct LogOptions {
     pub direct: bool,
 }
 
+impl LogOptions {
+    /// Without syncs, the page cache is faster. Direct writes fill the last block with zeros, so the file
+    /// must be one that may end in padding.
+    const fn uses_direct_io(self) -> bool {
+        self.direct && self.force_sync && self.preallocate > 0
+    }
+}
+
 impl Default for LogOptions {
     fn default() -> Self {
         Self {
@@ -45,13 +54,15 @@ impl Default for LogOptions {
 const PADDING_MARGIN: u64 = 4096;
 
 /// Maximum size of one write.
-const MAX_WRITE_BYTES: usize = 1 << 20;
+pub(super) const MAX_WRITE_BYTES: usize = 1 << 20;
 
 struct OpenLog {
     path: PathBuf,
     file: AppendFile,
     cipher: Option<FileCipher>,
     size: u64,
+    /// How many bytes a [`LogFiller`] has written.
+    filled: u64,
     /// The zxid of the first record, while the file's directory entry hasn't been synced yet.
     first_zxid_if_new: Option<Zxid>,
 }
@@ -83,6 +94,10 @@ pub struct LogWriter {
     /// it.
     new_log: Option<Zxid>,
     failed: Option<StoreError>,
+    next: Arc<NextLog>,
+    /// Whether a full log may be ended for a filled one. That happens once between two snapshots, because
+    /// cleanup scripts for Apache ZooKeeper often keep only the newest three logs.
+    may_roll_early: bool,
 }
 
 impl std::fmt::Debug for LogWriter {
@@ -98,6 +113,8 @@ impl LogWriter {
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: LogOptions) -> Self {
         Self {
+            next: Arc::new(NextLog::new(&dir)),
+            may_roll_early: true,
             disk,
             dir,
             options,
@@ -141,6 +158,14 @@ impl LogWriter {
     }
 
     fn write(&mut self, first: Zxid, records: &[u8]) -> Result<(), StoreError> {
+        if self.may_roll_early
+            && self.open.is_some()
+            && !self.has_filled_space(records.len())
+            && self.next.is_ready()
+        {
+            self.may_roll_early = false;
+            self.roll();
+        }
         let mut log = match self.open.take() {
             Some(log) => log,
             None => {
@@ -184,26 +209,79 @@ impl LogWriter {
 
     fn create(&self, first: Zxid) -> Result<OpenLog, StoreError> {
         let path = self.dir.join(log_name(first));
-        // Without syncs, the page cache is faster. Direct writes fill the last block with zeros, so
-        // the file must be one that may end in padding.
-        let options = &self.options;
-        let mode = if options.direct && options.force_sync && options.preallocate > 0 {
+        let mode = if self.options.uses_direct_io() {
             OpenMode::CreateDirect
         } else {
             OpenMode::Create
         };
         let disk = self.disk.as_ref();
         let (header, cipher) = begin_log(disk, first).at("encrypt", &path)?;
-        let file =
-            AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header).at("create", &path)?;
-        let size = file.end();
+        let (file, filled) = match self.take_filled(&path, &header) {
+            Some(filled) => filled,
+            None => (
+                AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header)
+                    .at("create", &path)?,
+                0,
+            ),
+        };
+        let size = file.end().max(filled);
         Ok(OpenLog {
+            filled,
             path,
             file,
             cipher,
             size,
             first_zxid_if_new: Some(first),
         })
+    }
+
+    /// Turns the filled file into the log at `path`, and returns it with its size. `None` if there is
+    /// none, or if it can't be used, for example because somebody has removed it.
+    fn take_filled(&self, path: &Path, header: &[u8]) -> Option<(AppendFile, u64)> {
+        let mut filled = self.next.is_ready().then(|| self.next.lock())?;
+        let mut file = filled.take()?;
+        let size = file.rewind();
+        // The header comes first, because Apache's server refuses a log of zeros.
+        file.append(header).ok()?;
+        self.disk.rename(&self.next.path, path).ok()?;
+        Some((file, size))
+    }
+
+    /// Returns the filler for the next logs, unless the options make it useless. Only one may exist.
+    #[must_use]
+    pub fn filler(&self) -> Option<LogFiller> {
+        self.options.uses_direct_io().then(|| LogFiller {
+            disk: Arc::clone(&self.disk),
+            next: Arc::clone(&self.next),
+            unfinished: None,
+        })
+    }
+
+    /// Whether the next `bytes` would overwrite a filler's zeros.
+    #[must_use]
+    pub fn has_filled_space(&self, bytes: usize) -> bool {
+        self.open
+            .as_ref()
+            .is_some_and(|log| log.file.end() + bytes as u64 + PADDING_MARGIN < log.filled)
+    }
+
+    /// Frees the filler's unused zeros, which the next start would have to read.
+    pub(crate) fn trim(&mut self) -> Result<(), StoreError> {
+        if self.has_filled_space(0)
+            && let Some(log) = &mut self.open
+        {
+            (log.size, log.filled) = (log.file.end() + PADDING_MARGIN, 0);
+            log.file.set_len(log.size).at("truncate", &log.path)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the current file because a snapshot begins, unless that would waste filled space.
+    pub(crate) fn roll_for_snapshot(&mut self) {
+        self.may_roll_early = true;
+        if !self.has_filled_space(0) {
+            self.roll();
+        }
     }
 
     /// Reserves space for records up to `end`, in steps of `step` bytes.

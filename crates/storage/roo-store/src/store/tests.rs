@@ -491,3 +491,82 @@ fn installing_a_snapshot_takes_three_syncs_however_many_files_it_replaces() {
     server.install(&zxids(2, 1..=20)).unwrap();
     assert_eq!(disk.sequential_syncs() - before, 3);
 }
+
+#[test]
+fn a_crash_at_any_step_of_using_filled_logs_loses_nothing_and_raises_no_doubt() {
+    for (disk, member) in disks().into_iter().zip([STANDALONE, MEMBER]) {
+        let work = |disk: &Arc<dyn Disk>, promised: &mut Zxid| {
+            let mut server = Server::start(disk, member)?;
+            server.adopt(1)?;
+            let mut filler = server.store.log().filler().unwrap();
+            for batch in zxids(1, 1..=60).chunks(12) {
+                server.write(batch)?;
+                *promised = server.store.last();
+                // After an error, the next write fails too.
+                let _ = filler.fill(16 << 10, 16 << 10);
+                server.store.roll_for_snapshot()?;
+            }
+            assert!(server.store.log().has_filled_space(0));
+            server.store.close()
+        };
+        crash_at_every_step(&disk, work, |disk, promised, _| {
+            let server = Server::on(disk, member);
+            assert_eq!(server.opened.recovery_reasons, []);
+            assert!(server.store.last() >= *promised);
+            assert!(zxids(1, 1..=60).starts_with(&server.history));
+        });
+    }
+}
+
+#[test]
+fn any_sectors_of_a_large_batch_may_reach_a_filled_log() {
+    for seed in 1..200_usize {
+        let disk = member_disk();
+        let mut server = intact(&disk);
+        server
+            .store
+            .log()
+            .filler()
+            .unwrap()
+            .fill(1 << 17, 1 << 17)
+            .unwrap();
+        server.write(&zxids(2, 11..=13)).unwrap();
+        zxids(2, 14..=200)
+            .into_iter()
+            .for_each(|zxid| server.append(zxid, seed));
+        server.store.write().unwrap();
+        assert!(server.store.log().has_filled_space(0));
+        let mut random = seed;
+        disk.crash(&mut |bound| {
+            random = random * 75 % 65_537;
+            random % bound
+        });
+        let restarted = intact(&disk);
+        assert!(restarted.store.last() >= Zxid::new(2, 13));
+        assert!(server.history.starts_with(&restarted.history));
+    }
+}
+
+#[test]
+fn filled_files_add_one_log_between_two_snapshots_and_may_be_removed() {
+    for is_removed in [false, true] {
+        let disk = SimDisk::new();
+        let mut server = Server::on(&disk, STANDALONE);
+        let mut filler = server.store.log().filler().unwrap();
+        for zxid in zxids(0, 1..=100) {
+            server.write(&[zxid]).unwrap();
+            filler.fill(8192, 8192).unwrap();
+            if is_removed {
+                disk.replace(&path("roo-tmp-next"), None);
+            }
+        }
+        assert_eq!(
+            crate::file_name::list_logs(&disk, &path("")).unwrap().len(),
+            2
+        );
+        assert_eq!(
+            Server::on(&disk.after_kill(), STANDALONE).history,
+            server.history
+        );
+    }
+}
