@@ -7,6 +7,7 @@
 //! Java has separate tables for data and child watches. Here, there is one table with a set of
 //! modes for each path and watcher.
 
+mod filter;
 mod meters;
 
 use alloc::boxed::Box;
@@ -22,6 +23,7 @@ use roo_proto::reply::EventType;
 
 use crate::acl_table::AclId;
 use crate::state::Change;
+pub use filter::WatchFilter;
 pub use meters::Meters;
 
 /// The id of a connection that watches paths.
@@ -219,6 +221,7 @@ pub struct WatchTable {
     /// path would take quadratic time.
     recursive: BTreeMap<usize, usize>,
     ancestors: AncestorWatchers,
+    buckets: filter::BucketCounts,
     node_watches: usize,
     child_watches: usize,
     /// The watch counters for quotas; `None` if no limit on watches is set.
@@ -345,6 +348,7 @@ impl WatchTable {
             Some(slot) => slot,
             None => {
                 self.bytes += PATH_BYTES + path.len();
+                self.buckets.add(filter::path_bucket(path));
                 let slot = self.free.pop().unwrap_or_else(|| {
                     self.slots.push(None);
                     (self.slots.len() - 1) as u32
@@ -384,6 +388,13 @@ impl WatchTable {
         watched.watchers.set(watcher, new);
         if old.and(Modes::RECURSIVE) != new.and(Modes::RECURSIVE) {
             self.ancestors = AncestorWatchers::default();
+            let bucket = filter::root_bucket(watched.path.as_bytes());
+            if new.intersects(Modes::RECURSIVE) {
+                self.buckets.add(bucket);
+                self.buckets.root_lengths |= 1 << (watched.path.len() % 64);
+            } else {
+                self.buckets.remove(bucket);
+            }
             let watches = self.recursive.entry(watched.path.len()).or_default();
             *watches = *watches + count(Modes::RECURSIVE, new) - count(Modes::RECURSIVE, old);
             if *watches == 0 {
@@ -430,6 +441,7 @@ impl WatchTable {
             entry.remove();
         }
         self.bytes -= PATH_BYTES + watched.path.len();
+        self.buckets.remove(filter::path_bucket(&watched.path));
         self.free.push(slot);
     }
 

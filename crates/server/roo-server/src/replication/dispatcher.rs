@@ -18,7 +18,7 @@ use roo_replica::effect::{CloseReason, Deliveries, OrderedRead};
 use roo_replica::event::ConnId;
 use roo_state::read::{self, Reader};
 use roo_state::state::{Change, State};
-use roo_state::watch::WatcherId;
+use roo_state::watch::{WatchFilter, WatcherId};
 use roo_telemetry::audit::line::truncate;
 use roo_telemetry::counters::{Counters, ServerStats};
 use roo_telemetry::stats::Tally;
@@ -69,6 +69,7 @@ pub(crate) struct Dispatcher<'a> {
     batches: Vec<EventBatch>,
     filter: MutexGuard<'a, EventFilter>,
     removals: MutexGuard<'a, Removals>,
+    watch_filter: MutexGuard<'a, WatchFilter>,
     /// A buffer for the watchers that get an event.
     receivers: Vec<WatcherId>,
     /// When the batch is applied.
@@ -93,12 +94,16 @@ impl<'a> Dispatcher<'a> {
     /// Locks the data of all I/O threads. The caller must hold the state's lock.
     #[must_use]
     pub(crate) fn new(shared: &'a Shared) -> Self {
-        let threads = shared
+        let mut threads: Vec<_> = shared
             .clients
             .io
             .iter()
             .map(|io| (io, io.shared.lock(), false))
             .collect();
+        let mut watch_filter = shared.clients.watch_filter.lock();
+        for (index, (_, io, _)) in threads.iter_mut().enumerate() {
+            watch_filter.update(index, &mut io.watches);
+        }
         let role = shared.ensemble.role.lock().0;
         let (mut filter, wall) = (shared.clients.event_filter.lock(), shared.clock.wall());
         filter.advance(wall);
@@ -109,6 +114,7 @@ impl<'a> Dispatcher<'a> {
             event_bytes: 0,
             batches: Vec::new(),
             filter,
+            watch_filter,
             removals: shared.clients.removals.lock(),
             receivers: Vec::new(),
             wall,
@@ -241,6 +247,7 @@ impl<'a> Dispatcher<'a> {
                 *fired += receivers.len() as u64;
             }
         });
+        self.watch_filter.prune(index, &io.watches);
         if let Some(batch) = self.batches.get_mut(index).filter(|it| it.is_full()) {
             self.work += post_batch(batch, handle, io);
         }
@@ -375,14 +382,8 @@ impl Deliveries for Dispatcher<'_> {
         self.count_bytes(change);
         self.count_ttl(change);
         let mut fired = [0; 4];
-        for index in 0..self.threads.len() {
-            if self
-                .threads
-                .get(index)
-                .is_some_and(|(_, io, _)| !io.watches.is_empty())
-            {
-                self.fire(index, state, zxid, change, &mut fired);
-            }
+        for index in self.watch_filter.tables_for(change) {
+            self.fire(index, state, zxid, change, &mut fired);
         }
         self.count_events(fired);
     }
@@ -436,6 +437,7 @@ impl Deliveries for Dispatcher<'_> {
             &ordered.request,
             &mut outbox.bytes,
         );
+        self.watch_filter.update(key.io, watches);
         let len = outbox.bytes.len() - before;
         self.work += len / OUTPUT_BYTES_PER_UNIT;
         if !handle.has_room(before, len) {

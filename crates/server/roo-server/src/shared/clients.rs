@@ -12,6 +12,7 @@ use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_proto::ids::Time;
 use roo_replica::effect::CloseReason;
+use roo_state::watch::WatchFilter;
 use roo_telemetry::stats::ConnectionStats;
 
 use crate::security::acceptor::TlsAcceptor;
@@ -62,6 +63,8 @@ pub struct Clients {
     pub(crate) large_packets: Arc<LargeWrites>,
     /// Only the replica thread uses it.
     pub(crate) event_filter: Mutex<EventFilter>,
+    /// Which I/O threads watch a path. Only the replica thread uses it.
+    pub(crate) watch_filter: Mutex<WatchFilter>,
     /// Limits for applications that share this server.
     pub(crate) tenants: TenantRegistry,
     /// `None` if no port for clients uses TLS.
@@ -97,6 +100,7 @@ impl Clients {
             large_bytes: AtomicUsize::new(0),
             held_connections: AtomicUsize::new(0),
             full_turns_paused_until: AtomicU64::new(0),
+            watch_filter: Mutex::default(),
             event_filter: Mutex::default(),
             large_packets: LargeWrites::with_fixed_window(config.memory.connections / 4),
             large_writes: LargeWrites::new(config.memory.large_writes),
