@@ -270,7 +270,7 @@ settings! {
         /// that they ask for, and warns at every start.
         "insecure.ignoreSecurityKeys", "none";
         /// Threads that serve clients.
-        "ioThreads" => io_threads: usize = 0, within(0..=128), "0: one per core";
+        "ioThreads" => io_threads: usize = 0, within(0..=128), "0: one per core, at most 8";
         /// Writes synced, preallocated logs past the page cache on ext4 and XFS. `no` disables
         /// this.
         "directIo" => direct_io: bool = true, yes_or_no, "yes";

@@ -10,10 +10,9 @@ mod ports;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,10 +37,6 @@ use crate::transport::instances::InstanceId;
 use crate::transport::listen::Listeners;
 use crate::transport::{Shared, elections};
 
-/// Maximum number of tokio worker threads. At most half of the cores are used: on two cores, each
-/// packet would wake both workers, and a single worker gave 9 % more writes per CPU-second (three
-/// servers, 50 connections with 10 outstanding requests each).
-const MAX_WORKERS: usize = 2;
 /// Number of threads for name resolution and for requests to KDCs.
 const MAX_BLOCKING_THREADS: usize = 32;
 
@@ -76,9 +71,9 @@ impl PeerLinks {
         let random = getrandom::u64().map_err(std::io::Error::other);
         let instance = InstanceId(random.map_err(StartError::Random)?);
         let number = AtomicUsize::new(0);
-        let cores = thread::available_parallelism().map_or(1, NonZero::get);
+        // Each packet would wake a second worker, too.
         let runtime = Builder::new_multi_thread()
-            .worker_threads((cores / 2).clamp(1, MAX_WORKERS))
+            .worker_threads(1)
             .max_blocking_threads(MAX_BLOCKING_THREADS)
             .thread_keep_alive(THREAD_KEEP_ALIVE)
             .thread_name_fn(move || format!("roo-peer-{}", number.fetch_add(1, Ordering::Relaxed)))

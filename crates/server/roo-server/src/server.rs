@@ -83,6 +83,9 @@ const ADMIN_QUEUE: usize = 32;
 /// Snapshots that may wait to be written or sent.
 const SNAPSHOT_QUEUE: usize = 32;
 
+/// More threads mostly wake up for less work each.
+const MAX_DEFAULT_IO_THREADS: usize = 8;
+
 /// A running server.
 pub struct RunningServer {
     shared: Arc<Shared>,
@@ -387,10 +390,12 @@ impl RunningServer {
 }
 
 /// Creates an event queue and a shared handle for each I/O thread. If `config.io_threads` is 0,
-/// there is one thread per core.
+/// there is one thread per core, up to a limit.
 fn io_parts(config: &ServerConfig) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)> {
     let io_threads = match config.io_threads {
-        0 => thread::available_parallelism().map_or(1, usize::from),
+        0 => thread::available_parallelism()
+            .map_or(1, usize::from)
+            .min(MAX_DEFAULT_IO_THREADS),
         n => n,
     };
     let mut polls = Vec::new();
