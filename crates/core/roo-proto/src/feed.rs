@@ -129,6 +129,21 @@ pub enum ChangeKind {
     AclChanged = 4,
 }
 
+impl ChangeKind {
+    /// The kind with this number.
+    #[must_use]
+    pub fn from_code(code: u8) -> Option<Self> {
+        [
+            Self::Created,
+            Self::Deleted,
+            Self::DataChanged,
+            Self::AclChanged,
+        ]
+        .into_iter()
+        .find(|it| *it as u8 == code)
+    }
+}
+
 /// A node right after a change. Its stat tells whether it's ephemeral. As with other reads,
 /// containers and nodes with a time to live look like persistent ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -217,13 +232,8 @@ impl<'a> FeedChange<'a> {
         Ok(Self {
             zxid: Zxid(r.i64()?),
             fingerprint: Fingerprint::default(),
-            kind: match r.u8()? {
-                1 => ChangeKind::Created,
-                2 => ChangeKind::Deleted,
-                3 => ChangeKind::DataChanged,
-                4 => ChangeKind::AclChanged,
-                _ => return Err(DecodeError::Invalid("the kind of a change")),
-            },
+            kind: ChangeKind::from_code(r.u8()?)
+                .ok_or(DecodeError::Invalid("the kind of a change"))?,
             path: r.required_string()?,
             node: r.bool()?.then(|| FeedNode::decode(r)).transpose()?,
             parent: r.bool()?.then(|| Stat::decode(r)).transpose()?,

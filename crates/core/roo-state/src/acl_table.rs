@@ -12,7 +12,7 @@ use crate::acl_index::AclIndex;
 
 /// The id of an interned ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct AclId(u32);
+pub struct AclId(pub(crate) u32);
 
 impl AclId {
     /// The ACL with key -1 in snapshots, which permits everything to everyone. Only system nodes

@@ -316,11 +316,13 @@ impl State {
             bytes: self.tree.data(node).map_or(0, <[u8]>::len),
             ephemeral: self.is_ephemeral(owner),
         };
+        let stat = self.tree.persisted(node);
         self.tree.remove(node);
         self.on_deleted_for_quota(&path);
         self.count_for_quota(&path, created.usage().negated());
         let applied = AppliedChange {
             old_acl: Some(acl),
+            guards_others: stat.cversion != 0 || stat.aversion != 0 || stat.pzxid != stat.czxid,
             ..AppliedChange::new(zxid, ChangeKind::Deleted, &path, None)
         };
         self.change_buffer

@@ -2,46 +2,36 @@
 //! them: [`crate::read::Registration`] replays them as watch events, and
 //! [`crate::read::serve_feed`] returns them with their data.
 //!
-//! The buffer isn't replicated: each server records what it applies. Events and the nodes' content
+//! The buffer isn't replicated: each server records what it applies. It consists of segments, which
+//! the server may save to files, and load again for readers (ADR 0064). Events and the nodes' content
 //! have separate limits, so that large values don't evict the events that watches need.
 
 mod acl_history;
+mod encoding;
 pub(crate) mod fingerprints;
-mod ring;
+mod saving;
+mod segment;
+mod subtrees;
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use roo_proto::acl::Acl;
-use roo_proto::feed::ChangeKind;
+use roo_proto::acl::PERM_READ;
+use roo_proto::feed::{ChangeKind, Fingerprint};
 use roo_proto::ids::Zxid;
-use roo_proto::jute::{self, Reader};
-use roo_proto::stat::Stat;
 
-use crate::acl_table::{AclId, AclTable};
+use self::acl_history::AclHistory;
+use self::encoding::Content;
+use self::fingerprints::Fingerprints;
+pub use self::saving::SavedSegments;
+pub(crate) use self::segment::{Entry, View};
+pub use self::segment::{Events, Location, Parts, Segment, SegmentLoader, Summary};
+pub(crate) use self::subtrees::Subtrees;
+use self::subtrees::{ALL_BUCKETS, buckets};
+use crate::acl_table::AclId;
+use crate::rules::Rules;
 use crate::tree::{NodeId, Tree};
-use acl_history::AclHistory;
-use fingerprints::Fingerprints;
-use ring::{Ring, Span};
-
-/// One buffered change. Its ACL ids refer to the change buffer's own ACL table.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
-    pub(crate) zxid: Zxid,
-    pub(crate) kind: ChangeKind,
-    pub(crate) acl: AclId,
-    /// The parent's ACL for a creation or deletion; the node's previous ACL for an ACL change.
-    pub(crate) other_acl: AclId,
-    path: Span,
-    content: Option<Span>,
-}
-
-/// A node and its parent right after a change.
-#[derive(Debug)]
-pub(crate) struct Content<'a> {
-    pub(crate) parent: Option<Stat>,
-    pub(crate) node: Option<(Stat, Option<&'a [u8]>)>,
-}
 
 /// A change that has just been applied.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +45,9 @@ pub(crate) struct AppliedChange<'a> {
     pub(crate) parent: Option<NodeId>,
     /// The node's previous ACL; only set for a deletion or an ACL change.
     pub(crate) old_acl: Option<AclId>,
+    /// Whether this deletes a node whose last ACL decides who may see changes that don't have that ACL
+    /// themselves: the node has had children, or another ACL.
+    pub(crate) guards_others: bool,
 }
 
 impl<'a> AppliedChange<'a> {
@@ -71,6 +64,7 @@ impl<'a> AppliedChange<'a> {
             node,
             parent: None,
             old_acl: None,
+            guards_others: false,
         }
     }
 
@@ -80,81 +74,85 @@ impl<'a> AppliedChange<'a> {
     }
 }
 
-/// Evictions are tracked per subtree down to this depth; see `evicted_by_subtree`.
-const DEPTHS: usize = 3;
-/// The number of hash buckets per depth in `evicted_by_subtree`. Subtrees can share a bucket.
-const BUCKETS: usize = 256;
+/// A segment is sealed at the end of the transaction with which it reaches this size.
+const MAX_SEGMENT_BYTES: usize = 256 << 10;
+
+/// Bounds the memory of the summaries.
+const MAX_SEGMENTS: usize = 1 << 16;
+
+/// The segment that is being recorded.
+#[derive(Debug, Default)]
+struct OpenSegment {
+    /// It has the transactions after this one.
+    after: Zxid,
+    /// The number of its first entry.
+    first: u64,
+    events: Events,
+    contents: Vec<u8>,
+    subtrees: Subtrees,
+    transactions: usize,
+    /// Whether the current transaction is too large to be recorded.
+    has_overflowed: bool,
+}
+
+/// The zxids of a subtree's latest change, and of its latest one that may have been evicted.
+#[derive(Clone, Copy, Debug, Default)]
+struct SubtreeZxids {
+    changed: Zxid,
+    evicted: Zxid,
+}
 
 /// The latest changes, numbered consecutively. The buffer is disabled, and takes no memory, until
 /// [`crate::state::State::start_change_buffer`] is called.
 #[derive(Debug, Default)]
 pub struct ChangeBuffer {
-    /// The memory limit in bytes for each of the entries, the paths, the ACLs and the fingerprints.
-    /// Node contents may take twice as much. 0 means that the buffer is disabled.
+    /// The memory limit in bytes for the events, and that for the contents. The fingerprints and the
+    /// ACL history may each take half as much. 0 means that the buffer is disabled.
     section_bytes: usize,
+    /// See [`Rules::change_backlog_bytes`].
+    backlog_bytes: usize,
     /// A random id, so that an entry number from another server's buffer, or from before a restart,
     /// isn't mistaken for one of this buffer's.
     pub(crate) id: u64,
-    entries: VecDeque<Entry>,
-    /// The number of the oldest entry.
-    first: u64,
-    paths: Ring,
-    contents: Ring,
+    /// Oldest first.
+    ///
+    /// Invariants: each follows the one before it, and has its events or a location. Those with
+    /// events in memory come last, and among them those with contents.
+    sealed: VecDeque<Segment>,
+    open: OpenSegment,
+    /// The memory of the sealed segments' events and contents.
+    event_bytes: usize,
+    content_bytes: usize,
+    /// The server has tried to save the segments up to this zxid.
+    offered: Zxid,
     pub(crate) fingerprints: Fingerprints,
-    pub(crate) acls: AclTable,
     pub(crate) acl_history: AclHistory,
     /// Only transactions after this zxid are recorded.
     base: Zxid,
-    /// The zxid of the most recently evicted change.
+    /// The latest zxid whose changes may have been evicted.
     evicted: Zxid,
-    /// The zxid of the most recently evicted change in each subtree's hash bucket, so that
-    /// evictions in busy subtrees don't look like a gap to readers of a quiet one.
-    evicted_by_subtree: Vec<Zxid>,
-    scratch: Vec<u8>,
-}
-
-/// The indexes in `evicted_by_subtree` of the subtrees that contain a path.
-fn buckets(path: &[u8]) -> impl Iterator<Item = usize> {
-    let names = path.split(|byte| *byte == b'/').skip(1);
-    let names = names.take_while(|name| !name.is_empty()).take(DEPTHS);
-    names.enumerate().scan(0u64, |hash, (depth, name)| {
-        let mix = |hash: u64, word: u64| {
-            (hash.rotate_left(29) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15)
-        };
-        let (words, rest) = name.as_chunks();
-        let last = rest
-            .iter()
-            .fold(0, |word, byte| (word << 8) | u64::from(*byte));
-        *hash = mix(
-            words
-                .iter()
-                .copied()
-                .map(u64::from_le_bytes)
-                .fold(*hash, mix),
-            last,
-        );
-        Some(depth * BUCKETS + (*hash >> 56) as usize)
-    })
+    /// Indexed by bucket.
+    subtrees: Vec<SubtreeZxids>,
 }
 
 impl ChangeBuffer {
-    /// Creates a buffer for the transactions after `base` that uses up to about `bytes` of memory.
-    pub(crate) fn new(bytes: usize, base: Zxid, id: u64) -> Self {
-        let section_bytes = bytes / 4;
-        if section_bytes < size_of::<Entry>() {
+    /// Creates a buffer for the transactions after `base`.
+    pub(crate) fn new(rules: &Rules, base: Zxid, id: u64) -> Self {
+        let section_bytes = rules.change_buffer_bytes / 2;
+        if section_bytes < 2 * size_of::<Entry>() {
             return Self::default();
         }
         Self {
             section_bytes,
+            backlog_bytes: rules.change_backlog_bytes,
             id,
-            // Reserving is cheap: the operating system only allocates memory pages once they're
-            // written.
-            entries: VecDeque::with_capacity(section_bytes / size_of::<Entry>()),
-            paths: Ring::new(section_bytes),
-            contents: Ring::new(2 * section_bytes),
-            fingerprints: Fingerprints::new(section_bytes),
+            open: OpenSegment {
+                after: base,
+                ..OpenSegment::default()
+            },
+            fingerprints: Fingerprints::new(section_bytes / 2),
             base,
-            evicted_by_subtree: alloc::vec![Zxid::ZERO; DEPTHS * BUCKETS],
+            subtrees: alloc::vec![SubtreeZxids::default(); ALL_BUCKETS],
             ..Self::default()
         }
     }
@@ -168,138 +166,231 @@ impl ChangeBuffer {
     /// Whether the buffer has every change at or below `path` with a zxid above `after`.
     #[must_use]
     pub fn is_complete(&self, path: &str, after: Zxid) -> bool {
-        let below = buckets(path.as_bytes()).filter_map(|at| self.evicted_by_subtree.get(at));
-        let evicted = below.fold(self.evicted, |evicted, zxid| evicted.min(*zxid));
+        let below = buckets(path.as_bytes()).filter_map(|at| self.subtrees.get(at));
+        let evicted = below.fold(self.evicted, |evicted, it| evicted.min(it.evicted));
         self.is_enabled() && after >= self.base.max(evicted)
     }
 
-    /// The number of the first entry after a transaction.
-    pub(crate) fn number_after(&self, zxid: Zxid) -> u64 {
-        self.first + self.entries.partition_point(|entry| entry.zxid <= zxid) as u64
+    /// The sealed segments with transactions after `zxid`. The open one follows them.
+    pub(crate) fn sealed_after(&self, zxid: Zxid) -> impl Iterator<Item = &Segment> {
+        self.sealed
+            .range(self.sealed.partition_point(|it| it.summary.last.0 <= zxid)..)
+    }
+
+    /// The sealed segments with entries from `number` on.
+    pub(crate) fn sealed_from(&self, number: u64) -> impl Iterator<Item = &Segment> {
+        self.sealed.range(
+            self.sealed
+                .partition_point(|it| it.summary.numbers.end <= number)..,
+        )
+    }
+
+    pub(crate) fn open_view(&self) -> View<'_> {
+        View {
+            first: self.open.first,
+            events: &self.open.events,
+            contents: &self.open.contents,
+        }
     }
 
     /// The number of the oldest entry.
-    pub(crate) const fn first(&self) -> u64 {
-        self.first
+    pub(crate) fn first(&self) -> u64 {
+        self.sealed
+            .front()
+            .map_or(self.open.first, |it| it.summary.numbers.start)
     }
 
-    pub(crate) fn entry(&self, number: u64) -> Option<&Entry> {
-        let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
-        self.entries.get(at)
-    }
-
-    pub(crate) fn path(&self, entry: &Entry) -> &str {
-        let bytes = self.paths.get(entry.path).unwrap_or_default();
-        str::from_utf8(bytes).unwrap_or_default()
-    }
-
-    /// The stats and data recorded for an entry; `None` if they were too large, or have been
-    /// overwritten.
-    pub(crate) fn content(&self, entry: &Entry) -> Option<Content<'_>> {
-        let mut r = Reader::new(self.contents.get(entry.content?)?);
-        let (mut parent, mut node) = (None, None);
-        if matches!(entry.kind, ChangeKind::Created | ChangeKind::Deleted) {
-            parent = Some(Stat::decode(&mut r).ok()?);
-        }
-        if entry.kind != ChangeKind::Deleted {
-            node = Some((Stat::decode(&mut r).ok()?, r.buffer().ok()?));
-        }
-        Some(Content { parent, node })
-    }
-
-    pub(crate) fn acl(&self, id: AclId) -> &[Acl] {
-        self.acls.list(id)
+    /// The number of the next entry.
+    pub(crate) const fn end(&self) -> u64 {
+        self.open.first + self.open.events.entries.len() as u64
     }
 
     #[inline]
     pub(crate) fn record(&mut self, tree: &Tree, change: AppliedChange<'_>) {
-        if self.is_enabled() && change.zxid > self.base {
+        if self.is_enabled() && change.zxid > self.open.after {
             self.push(tree, change);
         }
     }
 
     fn push(&mut self, tree: &Tree, change: AppliedChange<'_>) {
-        let Some(path) = self.paths.next_span(change.path.len()) else {
-            return self.invalidate_upto(change.zxid);
-        };
-        // Evicting an entry reads its path, so do that before the path is overwritten.
-        while self.entries.front().is_some_and(|oldest| {
-            self.entries.len() >= self.max_entries()
-                || self.paths.overwrites(path, oldest.path)
-                || self.acl_bytes() > self.section_bytes as u64
-        }) {
-            self.evict();
+        let (number, open) = (self.end(), &mut self.open);
+        let AppliedChange {
+            zxid, kind, path, ..
+        } = change;
+        for bucket in buckets(path.as_bytes()) {
+            open.subtrees.insert(bucket);
+            self.subtrees[bucket].changed = zxid;
         }
-        self.paths.put(path, &[change.path.as_bytes()]);
-        let acl = change.node.map(|node| tree.acl_id(node));
-        let other_acl = change.parent.map(|parent| tree.acl_id(parent));
-        let mut copy = |acl: Option<AclId>| {
-            let acl = acl.unwrap_or(AclId::OPEN);
-            self.acls.acquire_copy(&tree.acls, acl)
-        };
-        let entry = Entry {
-            zxid: change.zxid,
-            kind: change.kind,
-            acl: copy(acl.or(change.old_acl)),
-            other_acl: copy(other_acl.or(change.old_acl)),
-            path,
-            content: self.put_content(tree, change),
-        };
-        let number = self.first + self.entries.len() as u64;
-        self.acl_history
-            .record(number, &entry, change.path, &self.acls);
-        self.entries.push_back(entry);
-    }
-
-    fn put_content(&mut self, tree: &Tree, change: AppliedChange<'_>) -> Option<Span> {
-        let head = &mut self.scratch;
-        head.clear();
-        for node in [change.parent, change.node].into_iter().flatten() {
-            tree.stat(node).encode(head);
-        }
-        let data = change.node.and_then(|node| tree.data(node));
-        match data {
-            Some(data) => jute::put_count(head, data.len()),
-            None => jute::put_buffer(head, None),
-        }
-        let data = data.unwrap_or_default();
-        let span = self.contents.next_span(head.len() + data.len())?;
-        self.contents.put(span, &[head, data]);
-        Some(span)
-    }
-
-    const fn max_entries(&self) -> usize {
-        self.section_bytes / size_of::<Entry>()
-    }
-
-    fn acl_bytes(&self) -> u64 {
-        self.acls.memory() + self.acl_history.memory()
-    }
-
-    fn evict(&mut self) {
-        let Some(entry) = self.entries.pop_front() else {
+        if open.has_overflowed || open.events.memory() + path.len() > self.section_bytes {
+            open.has_overflowed = true;
             return;
+        }
+        let content = Content {
+            parent: change.parent.map(|it| tree.stat(it)),
+            node: change.node.map(|it| (tree.stat(it), tree.data(it))),
         };
-        self.evicted = entry.zxid;
-        for at in buckets(self.paths.get(entry.path).unwrap_or_default()) {
-            if let Some(evicted) = self.evicted_by_subtree.get_mut(at) {
-                *evicted = entry.zxid;
+        let data_bytes = content
+            .node
+            .and_then(|(_, data)| data)
+            .map_or(0, <[u8]>::len);
+        if open.contents.len() + data_bytes <= self.section_bytes {
+            content.encode(&mut open.contents, zxid);
+        }
+        let Events {
+            entries,
+            paths,
+            acls,
+            ..
+        } = &mut open.events;
+        paths.push_str(path);
+        let mut acl_of = |node: Option<NodeId>| {
+            let acl = node.map(|it| tree.acl_id(it)).or(change.old_acl);
+            acls.acquire_copy(&tree.acls, acl.unwrap_or(AclId::OPEN))
+        };
+        let (acl, other_acl) = (acl_of(change.node), acl_of(change.parent));
+        // The deletion of a node that everybody could read hides nothing.
+        let ends_acl = kind == ChangeKind::AclChanged
+            || (change.guards_others && acls.world_perms(acl) & PERM_READ == 0);
+        let offset = |len| u32::try_from(len).unwrap_or(u32::MAX);
+        let entry = Entry {
+            zxid,
+            kind,
+            acl,
+            other_acl,
+            ends_acl,
+            path_end: offset(paths.len()),
+            content_end: offset(open.contents.len()),
+        };
+        if ends_acl {
+            self.acl_history
+                .record(number, kind, path, acls, entry.ended_acl());
+        }
+        entries.push(entry);
+    }
+
+    /// Records the fingerprint of a transaction whose changes have all been recorded.
+    #[inline]
+    pub(crate) fn end_transaction(&mut self, zxid: Zxid, time: i64, stat_hash: u64) {
+        self.fingerprints.record(zxid, time, stat_hash);
+        self.open.transactions += 1;
+        let open = &self.open;
+        let bytes = open.events.own_memory()
+            + open.contents.len()
+            + open.transactions * size_of::<Fingerprint>();
+        // ACLs have a higher limit, or each change of a node with a long one would fill a segment.
+        if bytes >= MAX_SEGMENT_BYTES.min(self.section_bytes / 8)
+            || open.events.memory() > self.section_bytes / 2
+            || self.has_too_many_acls()
+            || open.has_overflowed
+        {
+            self.seal(zxid);
+        }
+    }
+
+    /// Ends the open segment. `last` is the state's zxid, between two transactions.
+    pub(crate) fn seal(&mut self, last: Zxid) {
+        if !self.is_enabled() || last <= self.open.after {
+            return;
+        }
+        let next = OpenSegment {
+            after: last,
+            first: self.end(),
+            ..OpenSegment::default()
+        };
+        let mut open = core::mem::replace(&mut self.open, next);
+        let position = |zxid| (zxid, self.fingerprints.get(zxid).unwrap_or_default());
+        let summary = Summary {
+            after: position(open.after),
+            last: position(last),
+            numbers: open.first..self.open.first,
+            subtrees: open.subtrees,
+        };
+        open.events.fingerprints = self.fingerprints.since(open.after);
+        open.events.entries.shrink_to_fit();
+        open.events.paths.shrink_to_fit();
+        self.event_bytes += open.events.memory();
+        self.content_bytes += open.contents.len();
+        self.sealed.push_back(Segment {
+            summary,
+            events: Some(Arc::new(open.events)),
+            contents: Some(Arc::from(&*open.contents)),
+            location: None,
+        });
+        open.contents.clear();
+        open.contents.shrink_to(2 * MAX_SEGMENT_BYTES);
+        self.open.contents = open.contents;
+        if open.has_overflowed {
+            self.evict(self.sealed.len());
+        }
+        self.trim();
+    }
+
+    /// Frees the oldest segments' memory until the limits are met.
+    fn trim(&mut self) {
+        while let Some(index) =
+            self.oldest_in_excess(self.content_bytes, |it| it.contents.is_some())
+        {
+            self.content_bytes -= self.sealed[index].contents.take().map_or(0, |it| it.len());
+        }
+        while let Some(index) = self.oldest_in_excess(self.event_bytes, |it| it.events.is_some()) {
+            if self.sealed[index].location.is_some() {
+                self.unload(index);
+            } else {
+                self.evict(index + 1);
             }
         }
-        self.acl_history.evict(self.first);
-        self.acls.release(entry.acl);
-        self.acls.release(entry.other_acl);
-        self.acls.sweep();
-        self.first += 1;
+        while !self.sealed.is_empty()
+            && (self.sealed.len() > MAX_SEGMENTS || self.has_too_many_acls())
+        {
+            self.evict(1);
+        }
+    }
+
+    fn has_too_many_acls(&self) -> bool {
+        self.acl_history.memory() > self.section_bytes as u64 / 2
+    }
+
+    /// The oldest segment that `has_part`, if these parts take too many `bytes`.
+    fn oldest_in_excess(&self, bytes: usize, has_part: fn(&Segment) -> bool) -> Option<usize> {
+        let index = self.sealed.partition_point(|it| !has_part(it));
+        let awaits_saving = self.sealed.get(index)?.summary.last.0 > self.offered;
+        let backlog_bytes = if awaits_saving {
+            self.backlog_bytes / 2
+        } else {
+            0
+        };
+        (bytes > self.section_bytes + backlog_bytes).then_some(index)
+    }
+
+    fn unload(&mut self, index: usize) {
+        let segment = &mut self.sealed[index];
+        self.event_bytes -= segment.events.take().map_or(0, |it| it.memory());
+        self.content_bytes -= segment.contents.take().map_or(0, |it| it.len());
+    }
+
+    /// Removes the oldest `count` segments from the history.
+    fn evict(&mut self, count: usize) {
+        (0..count).for_each(|index| self.unload(index));
+        for Segment { summary, .. } in self.sealed.drain(..count) {
+            self.evicted = summary.last.0;
+            for bucket in summary.subtrees.iter() {
+                let subtree = &mut self.subtrees[bucket];
+                subtree.evicted = subtree.changed.min(self.evicted);
+            }
+        }
+        self.acl_history.evict_before(self.first());
     }
 
     /// Empties the buffer, and marks everything up to `upto` as missing. Used when a change can't
     /// be recorded.
     pub(crate) fn invalidate_upto(&mut self, upto: Zxid) {
-        while !self.entries.is_empty() {
-            self.evict();
-        }
-        self.base = self.base.max(upto);
+        self.base = self.open.after.max(upto);
+        self.open = OpenSegment {
+            after: self.base,
+            first: self.end(),
+            ..OpenSegment::default()
+        };
+        self.evict(self.sealed.len());
     }
 }
 

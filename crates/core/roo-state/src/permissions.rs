@@ -4,7 +4,7 @@ use roo_proto::acl::{Id, PERM_ADMIN, PERM_CREATE, PERM_DELETE, PERM_READ, PERM_W
 use roo_proto::path;
 
 use crate::access::SASL;
-use crate::acl_table::AclId;
+use crate::acl_table::{AclId, AclTable};
 use crate::state::State;
 
 impl State {
@@ -26,9 +26,8 @@ impl State {
         }
     }
 
-    /// Like [`State::permits`], but `acl` refers to the change buffer's ACL table.
-    pub(crate) fn permits_buffered(&self, acl: AclId, perms: i32, ids: &[Id]) -> bool {
-        let acls = &self.change_buffer.acls;
+    /// Like [`State::permits`], but `acl` refers to the table `acls`.
+    pub(crate) fn permits_in(&self, acls: &AclTable, acl: AclId, perms: i32, ids: &[Id]) -> bool {
         acls.world_perms(acl) & perms != 0
             || self.check_with_rules(ids, |ids| acls.permits(acl, perms, ids))
     }

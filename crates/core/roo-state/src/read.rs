@@ -53,8 +53,9 @@ pub fn serve_set_watches(
     out: &mut Vec<u8>,
 ) -> ErrorCode {
     let mut registration = Registration::new(usize::MAX);
+    registration.loads_segments = false;
     let code = loop {
-        match registration.advance(state, watches, reader, request, out) {
+        match registration.advance(state, watches, reader, request, &mut |_, _| None, out) {
             Ok(true) => {}
             done => break done.err().unwrap_or(ErrorCode::OK),
         }

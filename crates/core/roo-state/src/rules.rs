@@ -2,7 +2,7 @@
 
 use roo_proto::acl::Id;
 
-/// Settings that affect the state. Except for `reads` and `change_buffer_bytes`,
+/// Settings that affect the state. Except for `reads` and those of the change buffer,
 /// they must be the same on all servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
@@ -22,6 +22,8 @@ pub struct Rules {
     pub reads: ReadLimits,
     /// The memory for the buffer of recent changes in bytes; 0 disables the buffer.
     pub change_buffer_bytes: usize,
+    /// Further memory in bytes for changes that wait to be saved; 0 if none are saved.
+    pub change_backlog_bytes: usize,
 }
 
 impl Default for Rules {
@@ -35,6 +37,7 @@ impl Default for Rules {
             any_sasl_user: None,
             reads: ReadLimits::DEFAULT,
             change_buffer_bytes: 0,
+            change_backlog_bytes: 0,
         }
     }
 }

@@ -190,24 +190,30 @@ impl State {
     /// `after` are left out, because a snapshot may already contain them. `id` identifies the
     /// buffer in clients' resume tokens, and should be random.
     pub fn start_change_buffer(&mut self, after: Zxid, id: u64) {
-        self.change_buffer = ChangeBuffer::new(
-            self.rules.change_buffer_bytes,
-            after.max(self.last_zxid),
-            id,
-        );
+        self.change_buffer = ChangeBuffer::new(&self.rules, after.max(self.last_zxid), id);
         self.record_fingerprint(self.last_zxid, UNKNOWN_TIME);
     }
 
     /// Records the fingerprint of the current tree, which is the result of the transaction `zxid`.
     pub(crate) fn record_fingerprint(&mut self, zxid: Zxid, time: i64) {
-        let fingerprints = &mut self.change_buffer.fingerprints;
-        fingerprints.record(zxid, time, self.tree.stat_hash);
+        self.change_buffer
+            .end_transaction(zxid, time, self.tree.stat_hash);
     }
 
     /// The latest changes.
     #[must_use]
     pub const fn change_buffer(&self) -> &ChangeBuffer {
         &self.change_buffer
+    }
+
+    /// The latest changes, for saving them.
+    pub const fn change_buffer_mut(&mut self) -> &mut ChangeBuffer {
+        &mut self.change_buffer
+    }
+
+    /// Lets all changes so far be saved. A snapshot needs that: a start only recomputes the changes after it.
+    pub fn seal_changes(&mut self) {
+        self.change_buffer.seal(self.last_zxid);
     }
 
     /// Updates the zxid after applying a transaction, and saves the digest every `DIGEST_INTERVAL`

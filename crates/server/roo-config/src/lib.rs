@@ -280,6 +280,10 @@ settings! {
         /// their persistent watches, and from which the change feed is served. At most a
         /// twentieth of `memoryLimitBytes` is used. 0 turns both off.
         "changeHistoryBytes" => change_history_bytes: usize = 4194304, within(0..=1 << 30);
+        /// Disk space for older changes, in `dataDir/changes`, such as `4G`. 0 keeps none.
+        "changeHistoryDiskBytes" => change_history_disk_bytes: u64 = 1073741824, size;
+        /// Age in ms at which those files are removed.
+        "changeHistoryAgeMs" => change_history_age_ms: u64 = 3600000, within(1..);
         /// Subtrees whose limits for requests and watches are enforced. 0 means no limit.
         "maxTenantSubtrees" => max_tenant_subtrees: usize = 256, ceiling;
         /// Memory that the server may use, such as `800M`. The limit for znodes and the sizes of all buffers

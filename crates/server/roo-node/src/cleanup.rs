@@ -22,8 +22,10 @@ pub struct PurgePolicy {
     pub is_configured: bool,
 }
 
-/// Makes room on a full disk: removes files that a leader's history replaced more than a day ago.
-pub fn remove_replaced(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
+/// Makes room on a full disk: removes the change history, and files that a leader's history replaced
+/// more than a day ago.
+pub fn make_room(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
+    roo_store::change_files::remove_all(disk, dir.root());
     let before = now.0.saturating_sub(REPLACED_RETENTION_MS);
     for path in replaced_files::remove_before(disk, dir, &file_timestamp(WallTime(before))) {
         tracing::warn!(

@@ -29,7 +29,7 @@ use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
-use crate::cleanup::{log_lost_writes, log_replaced_files, remove_replaced};
+use crate::cleanup::{log_lost_writes, log_replaced_files, make_room};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;
@@ -304,7 +304,7 @@ impl LoadedNode {
                 return Ok(true);
             }
         }
-        remove_replaced(disk, dir, now);
+        make_room(disk, dir, now);
         has_disk_space()
     }
 }

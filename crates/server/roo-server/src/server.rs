@@ -64,6 +64,7 @@ use crate::shared::snapshot_publisher::SnapshotPublisher;
 use crate::shared::{EnsembleView, Shared};
 pub use crate::start_error::StartError;
 use crate::storage::backup::BackupThread;
+use crate::storage::change_thread::ChangeThread;
 use crate::storage::host::ServerHost;
 use crate::storage::scrub_thread::ScrubThread;
 use crate::storage::snapshot_requests::SnapshotRequester;
@@ -218,6 +219,7 @@ impl BoundServer {
             sync_timer: Arc::new(SyncTimer::new(clock)),
             disk_usage: DiskUsageCache::default(),
             scrub: Arc::default(),
+            segments: Arc::default(),
             salvage: Arc::default(),
             has_digest_mismatch: false.into(),
             session_secrets: passwords.secrets,
@@ -369,6 +371,7 @@ impl RunningServer {
         self.storage.stop();
         join(self.storage_thread);
         self.shared.clients.stop();
+        self.shared.segments.wake();
         drop(self.certificates);
         drop(self.housekeeping);
         drop(self.key_exchange);
@@ -643,6 +646,8 @@ impl Starter {
         storage: &Arc<Storage>,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<JoinHandle<()>> {
+        let changes = ChangeThread::new(self.shared.storage_context(), &self.config);
+        threads.push(spawn("changes", move || changes.run())?);
         if let Some(filler) = storage.filler().filter(|_| self.node.has_disk_space) {
             threads.push(spawn("filler", filler)?);
         }

@@ -8,6 +8,7 @@
 //! - `removals`: ended sessions and recursive deletes, on their way to the event log
 //! - `session_secrets`: what session passwords are derived from
 //! - [`local`][]: connections inside the process
+//! - `segment_cache`: past changes that were read from the disk
 //! - [`peer_table`][]: what is known about the other servers
 //! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
 //!   backup and scrub threads
@@ -28,6 +29,7 @@ pub mod recent_disconnects;
 pub(crate) mod removals;
 pub mod sampler;
 pub(crate) mod scrub_state;
+pub(crate) mod segment_cache;
 pub(crate) mod session_secrets;
 pub(crate) mod snapshot_publisher;
 pub mod storage_context;
@@ -68,6 +70,7 @@ use self::clients::Clients;
 use self::inbox::Inbox;
 use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
+use self::segment_cache::SegmentCache;
 use self::session_secrets::SessionSecrets;
 use self::snapshot_publisher::SnapshotPublisher;
 
@@ -86,6 +89,7 @@ pub struct Shared {
     pub sync_timer: Arc<SyncTimer>,
     pub(crate) disk_usage: DiskUsageCache,
     pub(crate) scrub: Arc<ScrubState>,
+    pub(crate) segments: Arc<SegmentCache>,
     /// The records that this server offers to others whose logs are damaged.
     pub(crate) salvage: Arc<salvage::Source>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].

@@ -19,6 +19,7 @@
 //!   directories that keep them
 //! - [`salvage`][]: rebuilding a damaged log from the records of all servers
 //! - [`history`][]: reading the log for another server
+//! - [`change_files`][]: past changes, for clients that have missed them
 //! - [`epoch_file`][]: the accepted and the current epoch
 //! - [`ensemble_file`][]: the ensemble in which this server last served
 //! - [`meta`][]: `roo.meta`, with the cluster id and that ensemble; `metadata_file`: what it has in
@@ -31,6 +32,7 @@
 //! - [`error`][]: the errors; [`injected_bugs`][]: bugs that the simulator must find
 
 mod aligned_buffer;
+pub mod change_files;
 pub mod data_dir;
 pub mod disk;
 pub mod encryption;

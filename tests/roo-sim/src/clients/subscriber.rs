@@ -132,7 +132,14 @@ impl Subscriber {
         };
         let (mut frame, mut out) = (Vec::new(), Vec::new());
         request.encode_frame(&mut frame, 1);
-        read::serve_feed(state, &[], 1, frame.get(12..).unwrap_or_default(), &mut out);
+        read::serve_feed(
+            state,
+            &[],
+            1,
+            frame.get(12..).unwrap_or_default(),
+            &mut |_, _| None,
+            &mut out,
+        );
         let reply = FeedReply::decode(out.get(20..).unwrap_or_default());
         let reply = reply.map_err(|error| format!("the feed's reply: {error}"))?;
         self.resume = reply.resume.to_vec();

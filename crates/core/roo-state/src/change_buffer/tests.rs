@@ -2,7 +2,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 
-use roo_proto::acl::{Id, PERM_ALL};
+use roo_proto::acl::{Acl, Id, PERM_ALL};
 use roo_proto::feed::{FeedReply, FeedRequest, NOW, Status};
 use roo_proto::reply::decode::{self, ReplyHeader};
 use roo_proto::request::SetWatches;
@@ -14,6 +14,8 @@ use crate::rules::Rules;
 use crate::state::State;
 use crate::testing::{READER, apply, create, node};
 use crate::watch::{Modes, WatchTable};
+
+mod saved;
 
 /// A state with the node `/a`, at zxid 1.
 fn state(history_bytes: usize) -> State {
@@ -44,7 +46,7 @@ fn owner() -> Id {
     Id::new("digest", "owner:hash")
 }
 
-fn private() -> alloc::sync::Arc<[Acl]> {
+fn private() -> Arc<[Acl]> {
     [Acl::new(PERM_ALL, "digest", "owner:hash")].into()
 }
 
@@ -97,7 +99,7 @@ fn ask(state: &State, ids: &[Id], after: Zxid, resume: &[u8], max_bytes: i32) ->
 fn serve(state: &State, ids: &[Id], request: &FeedRequest<'_>) -> Vec<u8> {
     let (mut frame, mut out) = (Vec::new(), Vec::new());
     request.encode_frame(&mut frame, 1);
-    read::serve_feed(state, ids, 1, &frame[12..], &mut out);
+    read::serve_feed(state, ids, 1, &frame[12..], &mut |_, _| None, &mut out);
     out.split_off(20)
 }
 
@@ -152,7 +154,14 @@ fn a_reply_keeps_the_clients_zxid_because_more_packets_may_follow() {
 fn step_after(state: &mut State, writes: usize, registration: &mut Registration) -> Option<bool> {
     (0..writes).for_each(|_| set(state, "/a", b""));
     let (watches, again) = (&mut WatchTable::new(), recursive("/quiet"));
-    let more = registration.advance(state, watches, READER, &again, &mut Vec::new());
+    let more = registration.advance(
+        state,
+        watches,
+        READER,
+        &again,
+        &mut |_, _| None,
+        &mut Vec::new(),
+    );
     more.unwrap().then(|| registration.is_catching_up())
 }
 
@@ -176,7 +185,15 @@ fn many_one_shot_watches_take_small_steps_and_little_memory() {
     };
     let (mut watches, mut out) = (WatchTable::new(), Vec::new());
     let (mut registration, mut work) = (Registration::new(100), 0);
-    while registration.advance(&state, &mut watches, READER, &again, &mut out) == Ok(true) {
+    while registration.advance(
+        &state,
+        &mut watches,
+        READER,
+        &again,
+        &mut |_, _| None,
+        &mut out,
+    ) == Ok(true)
+    {
         assert!(registration.work < 1000);
         assert!((80_000..200_000).contains(&registration.memory()));
         work += registration.work;
@@ -193,7 +210,15 @@ fn a_watch_is_only_set_when_its_replay_has_caught_up() {
     (0..10_000).for_each(|_| set(&mut state, "/a", b""));
     let (mut watches, mut out) = (WatchTable::new(), Vec::new());
     let (mut registration, again) = (Registration::new(100), recursive("/"));
-    while registration.advance(&state, &mut watches, READER, &again, &mut out) == Ok(true) {
+    while registration.advance(
+        &state,
+        &mut watches,
+        READER,
+        &again,
+        &mut |_, _| None,
+        &mut out,
+    ) == Ok(true)
+    {
         assert!(watches.is_empty());
         set(&mut state, "/a", b"");
     }
@@ -256,11 +281,11 @@ fn a_busy_subtree_does_not_end_the_feed_of_a_quiet_one() {
     let mut state = state(4000);
     create(&mut state, node("/busy"), 0);
     (0..120).for_each(|_| set(&mut state, "/busy", b""));
-    assert!(state.change_buffer.entries.len() <= 25);
+    assert!(state.change_buffer.event_bytes <= 2000);
     assert_eq!(status(&state, 1), Status::Current);
     assert_eq!(status(&state, 0), Status::Gone);
     assert!(!state.change_buffer.is_complete("/", Zxid(1)));
-    assert!(!state.change_buffer.is_complete("/busy", Zxid(90)));
+    assert!(!state.change_buffer.is_complete("/busy", Zxid(70)));
     // The position lasts as long as its fingerprint.
     (0..5).for_each(|_| set(&mut state, "/busy", b""));
     assert!(state.change_buffer.is_complete("/a", Zxid(1)));
@@ -274,13 +299,10 @@ fn acls_take_bounded_memory() {
         let acl = [Acl::new(1, "digest", &format!("{version:1000}"))].into();
         let path = "/a".into();
         apply(&mut state, 0, Txn::SetAcl { path, acl, version });
-        assert!(state.change_buffer.acl_bytes() < 13_000);
+        let buffer = &state.change_buffer;
+        assert!(buffer.event_bytes <= 20_000 && buffer.open.events.memory() <= 10_000);
+        assert!(buffer.acl_history.memory() <= 10_000);
     }
-    let buffer = &state.change_buffer;
-    assert_eq!(
-        buffer.acl_history.memory(),
-        64 * buffer.entries.len() as u64
-    );
 }
 
 #[test]

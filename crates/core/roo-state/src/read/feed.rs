@@ -2,6 +2,7 @@
 //! described in [`roo_proto::feed`].
 
 use alloc::vec::Vec;
+use core::ops::ControlFlow::{self, Break, Continue};
 
 use roo_proto::acl::{Id, PERM_ADMIN, PERM_READ};
 use roo_proto::error_code::ErrorCode;
@@ -12,7 +13,8 @@ use roo_proto::{jute, path, reply};
 
 use super::past_access::PastAccess;
 use super::{put_acl, put_count_at};
-use crate::change_buffer::Entry;
+use crate::change_buffer::fingerprints::agree;
+use crate::change_buffer::{Parts, SegmentLoader, Subtrees, View};
 use crate::state::State;
 
 /// The maximum size of a reply's changes in bytes, because clients reject long replies.
@@ -34,6 +36,9 @@ pub struct FeedOutcome {
     pub status: Option<Status>,
     /// The estimated cost of scanning the change buffer, in units of about 10 ns.
     pub work: usize,
+    /// Whether the reply makes no progress because a segment is being loaded. The caller should then
+    /// drop it, and try again.
+    pub is_waiting: bool,
 }
 
 /// Decodes the feed request in `body`, and appends the reply to `out`.
@@ -42,6 +47,7 @@ pub fn serve_feed(
     ids: &[Id],
     xid: i32,
     body: &[u8],
+    load: &mut SegmentLoader<'_>,
     out: &mut Vec<u8>,
 ) -> FeedOutcome {
     let mark = reply::begin(out, xid);
@@ -49,7 +55,13 @@ pub fn serve_feed(
         state,
         ids,
         work: 0,
-        zxids: Vec::new(),
+        fingerprints: Vec::new(),
+        start: out.len(),
+        position: (NOW, None),
+        is_verified: false,
+        is_resumed: false,
+        is_waiting: false,
+        resume: None,
     };
     let answer = match FeedRequest::decode(body) {
         Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
@@ -57,13 +69,14 @@ pub fn serve_feed(
         Ok(request) if &*request.path != "/" && !path::is_loadable(&request.path) => {
             Err(ErrorCode::BAD_ARGUMENTS)
         }
-        Ok(request) => Ok(feed.answer(&request, out)),
+        Ok(request) => Ok(feed.answer(&request, load, out)),
     };
     let code = answer.err().unwrap_or(ErrorCode::OK);
     reply::finish(out, mark, state.last_zxid(), code);
     FeedOutcome {
         status: answer.ok(),
         work: feed.work,
+        is_waiting: feed.is_waiting,
     }
 }
 
@@ -71,143 +84,197 @@ struct Feed<'a> {
     state: &'a State,
     ids: &'a [Id],
     work: usize,
-    /// The zxid of each change in the reply.
-    zxids: Vec<Zxid>,
-}
-
-/// The trailer of a reply, which tells the client where to continue.
-struct End {
-    status: Status,
-    position: Zxid,
-    /// The number of the next change-buffer entry, if the reply ends in the middle of a
-    /// transaction.
+    /// The fingerprint of each change in the reply.
+    fingerprints: Vec<Fingerprint>,
+    /// Where the list of changes begins in the output.
+    start: usize,
+    /// The reply has all changes up to here.
+    position: (Zxid, Option<Fingerprint>),
+    /// Whether the request's position is known to be in this server's history.
+    is_verified: bool,
+    /// Whether the reply begins at the request's resume token.
+    is_resumed: bool,
+    is_waiting: bool,
+    /// The number of the next entry, if the reply ends in the middle of a transaction.
     resume: Option<u64>,
 }
 
-impl End {
-    const fn at(position: Zxid, status: Status) -> Self {
-        Self {
-            status,
-            position,
-            resume: None,
-        }
-    }
-}
-
 impl Feed<'_> {
-    fn answer(&mut self, request: &FeedRequest<'_>, out: &mut Vec<u8>) -> Status {
+    fn answer(
+        &mut self,
+        request: &FeedRequest<'_>,
+        load: &mut SegmentLoader<'_>,
+        out: &mut Vec<u8>,
+    ) -> Status {
         let (buffer, last, after) = (
             &self.state.change_buffer,
             self.state.last_zxid(),
             request.after,
         );
-        let start = out.len();
         jute::put_count(out, 0);
-        let resumed = self.resume_entry(request);
-        let end = if after == NOW {
-            End::at(last, Status::Current)
+        self.position = (after, buffer.fingerprints.get(after));
+        let status = if after == NOW {
+            Status::Current
         } else if after > last {
-            End::at(after, Status::Behind)
+            Status::Behind
+        } else if !buffer.is_complete(&request.path, after) {
+            Status::Gone
         } else {
-            let from = resumed.unwrap_or_else(|| buffer.number_after(after));
-            let is_complete = buffer.is_complete(&request.path, after)
-                && buffer.fingerprints.contains(after, request.fingerprint);
-            let end = is_complete.then(|| self.put_changes(request, from, start, out));
-            end.flatten().unwrap_or_else(|| {
-                out.truncate(start + size_of::<i32>());
-                self.zxids.clear();
-                End::at(after, Status::Gone)
-            })
+            self.put_segments(request, load, out)
+                .break_value()
+                .unwrap_or(Status::Current)
         };
-        out.push(end.status as u8);
-        jute::put_i64(out, end.position.0);
-        jute::put_bool(out, resumed.is_some());
-        let resume = end
+        if status == Status::Current {
+            self.position = (last, buffer.fingerprints.get(last));
+        } else if status == Status::Gone {
+            out.truncate(self.start + size_of::<i32>());
+            self.fingerprints.clear();
+            self.position = (after, None);
+        }
+        put_count_at(out, self.start, self.fingerprints.len());
+        let (position, fingerprint) = self.position;
+        out.push(status as u8);
+        jute::put_i64(out, position.0);
+        jute::put_bool(out, self.is_resumed);
+        let resume = self
             .resume
             .map(|next| [buffer.id, next].map(u64::to_be_bytes));
         jute::put_buffer(
             out,
             Some(resume.as_ref().map_or(&[], |it| it.as_flattened())),
         );
-        let fingerprint = |zxid| buffer.fingerprints.get(zxid).unwrap_or_default();
-        let unchanged = request.fingerprint.filter(|_| end.position == after);
-        unchanged
-            .unwrap_or_else(|| fingerprint(end.position))
-            .encode(out);
-        for zxid in &self.zxids {
-            fingerprint(*zxid).encode(out);
+        let unchanged = request.fingerprint.filter(|_| position == after);
+        unchanged.or(fingerprint).unwrap_or_default().encode(out);
+        self.fingerprints.iter().for_each(|it| it.encode(out));
+        status
+    }
+
+    /// Appends the changes after the request's position. Breaks unless these were all.
+    fn put_segments(
+        &mut self,
+        request: &FeedRequest<'_>,
+        load: &mut SegmentLoader<'_>,
+        out: &mut Vec<u8>,
+    ) -> ControlFlow<Status> {
+        let (buffer, subtrees) = (&self.state.change_buffer, Subtrees::of(&request.path));
+        if let Some(ours) = self.position.1 {
+            self.verify(request, Some(ours))?;
         }
-        end.status
+        for segment in buffer.sealed_after(request.after) {
+            let is_relevant = segment.summary.subtrees.contains(&subtrees);
+            if is_relevant || !self.is_verified {
+                let parts = if is_relevant {
+                    Parts::EventsAndContents
+                } else {
+                    Parts::Events
+                };
+                let flow = segment.read(parts, load, |view| self.put_changes(request, view, out));
+                self.is_waiting = flow.is_none() && self.position.0 == request.after;
+                flow.unwrap_or(Break(Status::More))?;
+            }
+            self.work += 1;
+            let (zxid, fingerprint) = segment.summary.last;
+            self.position = (zxid, Some(fingerprint));
+        }
+        self.put_changes(request, buffer.open_view(), out)
+    }
+
+    /// Compares the request's position with this server's fingerprint for it.
+    fn verify(
+        &mut self,
+        request: &FeedRequest<'_>,
+        ours: Option<Fingerprint>,
+    ) -> ControlFlow<Status> {
+        self.position.1 = ours;
+        self.is_verified =
+            ours.is_some_and(|ours| request.fingerprint.is_none_or(|it| agree(ours, it)));
+        if self.is_verified {
+            Continue(())
+        } else {
+            Break(Status::Gone)
+        }
     }
 
     /// The entry number in the request's resume token; `None` unless the token is valid for this
-    /// server's change buffer.
-    fn resume_entry(&self, request: &FeedRequest<'_>) -> Option<u64> {
-        let buffer = &self.state.change_buffer;
-        let number = request.resume.strip_prefix(&buffer.id.to_be_bytes())?;
+    /// segment of this server's change buffer.
+    fn resume_entry(&self, request: &FeedRequest<'_>, view: View<'_>) -> Option<u64> {
+        let number = request
+            .resume
+            .strip_prefix(&self.state.change_buffer.id.to_be_bytes())?;
         let number = u64::from_be_bytes(number.try_into().ok()?);
-        (buffer.entry(number)?.zxid > request.after).then_some(number)
+        (view.entry(number)?.0.zxid > request.after).then_some(number)
     }
 
-    /// Appends the changes from entry `from` on to the list at offset `start` of `out`. Returns
-    /// `None` if a change's data has been evicted.
+    /// Appends the changes in one segment. Breaks if the reply is full, or a change's data is gone.
     fn put_changes(
         &mut self,
         request: &FeedRequest<'_>,
-        from: u64,
-        start: usize,
+        view: View<'_>,
         out: &mut Vec<u8>,
-    ) -> Option<End> {
-        let buffer = &self.state.change_buffer;
+    ) -> ControlFlow<Status> {
+        let recent = &self.state.change_buffer.fingerprints;
+        let fingerprint = |zxid| {
+            view.events
+                .fingerprints
+                .get(zxid)
+                .or_else(|| recent.get(zxid))
+        };
+        if !self.is_verified {
+            self.verify(request, fingerprint(request.after))?;
+        }
         let max_bytes = usize::try_from(request.max_bytes).map_or(0, |it| it.min(REPLY_BYTES));
-        let mut end = End::at(self.state.last_zxid(), Status::Current);
-        let mut number = from;
-        let (mut last_complete, mut current) = (request.after, None);
-        while let Some(entry) = buffer.entry(number) {
+        let resumed = self.resume_entry(request, view);
+        self.is_resumed |= resumed.is_some();
+        let from = resumed.unwrap_or_else(|| view.number_after(request.after));
+        let (mut number, mut last_complete, mut current) = (from, None, None);
+        while let Some((entry, path)) = view.entry(number) {
             let is_same_txn = current == Some(entry.zxid);
             if !is_same_txn {
-                last_complete = current.unwrap_or(last_complete);
-                current = Some(entry.zxid);
+                last_complete = current.replace(entry.zxid);
             }
-            let path = buffer.path(entry);
             let before = out.len();
-            let is_appended = path::is_under(path, &request.path)
-                && self.put_change(request, number, entry, path, out)?;
-            let bytes = out.len() - start + (self.zxids.len() + 1) * size_of::<Fingerprint>();
+            if path::is_under(path, &request.path)
+                && self.put_change(request, view, number, out).is_none()
+            {
+                return Break(Status::Gone);
+            }
+            let is_appended = out.len() > before;
+            let bytes =
+                out.len() - self.start + (self.fingerprints.len() + 1) * size_of::<Fingerprint>();
             // The first change is always sent, even if it exceeds `max_bytes`.
-            let is_full = is_appended && !self.zxids.is_empty() && bytes > max_bytes;
+            let is_full = is_appended && !self.fingerprints.is_empty() && bytes > max_bytes;
             if is_full || (number > from && self.work > MAX_WORK_PER_STEP) {
                 out.truncate(before);
-                end = End::at(last_complete, Status::More);
-                end.resume = is_same_txn.then_some(number);
-                break;
+                self.position = last_complete.map_or(self.position, |it| (it, fingerprint(it)));
+                self.resume = is_same_txn.then_some(number);
+                return Break(Status::More);
             }
             self.work += work_of_change(path);
-            self.zxids.extend(is_appended.then_some(entry.zxid));
+            self.fingerprints
+                .extend(is_appended.then(|| fingerprint(entry.zxid).unwrap_or_default()));
             number += 1;
         }
-        put_count_at(out, start, self.zxids.len());
-        Some(end)
+        Continue(())
     }
 
-    /// Appends the parts of a change that the client may read. Returns whether anything was
-    /// appended, or `None` if the change's data has been evicted.
+    /// Appends the parts of a change that the client may read. Returns `None` if its data is gone.
     fn put_change(
         &mut self,
         request: &FeedRequest<'_>,
+        view: View<'_>,
         number: u64,
-        entry: &Entry,
-        path: &str,
         out: &mut Vec<u8>,
-    ) -> Option<bool> {
+    ) -> Option<()> {
+        let ((entry, path), acls) = (view.entry(number)?, &view.events.acls);
         let (state, ids) = (self.state, self.ids);
         self.work += 8 * (1 + ids.len());
-        let may_read = |acl| state.permits_buffered(acl, PERM_READ, ids);
+        let may_read = |acl| state.permits_in(acls, acl, PERM_READ, ids);
         let has_other_acl = entry.kind != ChangeKind::DataChanged;
         let mut access = PastAccess {
             state,
             ids,
             number,
+            zxid: entry.zxid,
             work: &mut self.work,
         };
         let is_readable = may_read(entry.acl) && access.permits(path, PERM_READ);
@@ -220,9 +287,9 @@ impl Feed<'_> {
             is_discoverable && is_readable
         };
         if !has_event {
-            return Some(false);
+            return Some(());
         }
-        let content = state.change_buffer.content(entry)?;
+        let content = view.content(number)?;
         jute::put_i64(out, entry.zxid.0);
         out.push(entry.kind as u8);
         jute::put_string(out, path);
@@ -233,15 +300,15 @@ impl Feed<'_> {
         if let Some((stat, data)) = node {
             jute::put_buffer(out, data);
             stat.encode(out);
-            let is_admin = state.permits_buffered(entry.acl, PERM_ADMIN, ids)
+            let is_admin = state.permits_in(acls, entry.acl, PERM_ADMIN, ids)
                 && access.permits(path, PERM_ADMIN);
-            put_acl(out, state.change_buffer.acl(entry.acl), is_admin);
+            put_acl(out, acls.list(entry.acl), is_admin);
         }
         let parent = content.parent.filter(|_| path != request.path);
         jute::put_bool(out, parent.is_some());
         if let Some(stat) = parent {
             stat.encode(out);
         }
-        Some(true)
+        Some(())
     }
 }

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use roo_proto::ids::Zxid;
 use roo_proto::reply::EventType;
 
-/// Events are merged until they take this much memory. A history of the default size has fewer.
+/// Events are merged until they take this much memory.
 const MAX_BYTES: usize = 4 << 20;
 
 /// The memory of an event without its path.
@@ -46,6 +46,10 @@ impl MissedEvents {
     /// In bytes.
     pub(super) const fn memory(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) const fn is_half_full(&self) -> bool {
+        self.bytes >= MAX_BYTES / 2
     }
 
     pub(super) const fn is_full(&self) -> bool {

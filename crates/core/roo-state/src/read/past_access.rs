@@ -3,6 +3,7 @@
 //! ancestors up to the path that it has named or, if that is gone, up to the nearest one that exists.
 
 use roo_proto::acl::{Id, PERM_READ};
+use roo_proto::ids::Zxid;
 use roo_proto::path;
 
 use crate::state::State;
@@ -16,22 +17,23 @@ pub(super) struct PastAccess<'a> {
     pub(super) ids: &'a [Id],
     /// The number of the change's entry.
     pub(super) number: u64,
+    pub(super) zxid: Zxid,
     /// The caller's count of work, in units of about 10 ns.
     pub(super) work: &'a mut usize,
 }
 
 impl PastAccess<'_> {
-    /// Whether the client had `perms` on `path` right after the change, and still has them. If a node that
-    /// everybody could read was deleted and created again, its successor's ACL counts.
+    /// Whether the client had `perms` on `path` right after the change, and still has them. If a node's
+    /// deletion isn't in the ACL history and it was created again, its successor's ACL counts.
     pub(super) fn permits(&mut self, path: &str, perms: i32) -> bool {
-        let (state, ids, buffer) = (self.state, self.ids, &self.state.change_buffer);
+        let (state, ids, history) = (self.state, self.ids, &self.state.change_buffer.acl_history);
         *self.work += 4 * (1 + ids.len()) + path.len() / 4;
-        let [changed, deleted] = buffer.acl_history.next(path, self.number + 1);
+        let [changed, deleted] = history.next(path, self.number + 1);
         let changed = changed.filter(|changed| deleted.is_none_or(|it| *changed < it));
-        let [changed, deleted] = [changed, deleted].map(|it| buffer.entry(it?));
-        changed.is_none_or(|it| state.permits_buffered(it.other_acl, perms, ids))
+        let permits = |(_, acl)| state.permits_in(&history.acls, acl, perms, ids);
+        changed.is_none_or(permits)
             && match deleted {
-                Some(deleted) => state.permits_buffered(deleted.acl, perms, ids),
+                Some(deleted) => permits(deleted),
                 None => state
                     .tree
                     .find(path)
@@ -41,20 +43,16 @@ impl PastAccess<'_> {
 
     /// Whether the node that `path` had at the time still exists.
     fn has_survived(&self, path: &str) -> bool {
-        let (tree, entry) = (
-            &self.state.tree,
-            self.state.change_buffer.entry(self.number),
-        );
+        let tree = &self.state.tree;
         tree.find(path)
-            .zip(entry)
-            .is_some_and(|(node, entry)| tree.persisted(node).czxid <= entry.zxid.0)
+            .is_some_and(|node| tree.persisted(node).czxid <= self.zxid.0)
     }
 
     /// Whether `path` is deleted, and any ancestor has been closed to the client since. Its owner can no
     /// longer protect the node itself, so that hides its data, whichever path the client has named.
     pub(super) fn is_closed_since(&mut self, path: &str) -> bool {
         let history = &self.state.change_buffer.acl_history;
-        if history.memory() == 0 || self.has_survived(path) {
+        if history.is_empty() || self.has_survived(path) {
             return false;
         }
         let ancestors = path

@@ -5,7 +5,9 @@
 //! buffer, so no newer event can overtake a replayed one. The reply comes last.
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::cell::LazyCell;
 use core::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
@@ -22,7 +24,7 @@ use super::missed_events::MissedEvents;
 use super::past_access::PastAccess;
 use super::{Reader, set_watches};
 use crate::acl_table::AclId;
-use crate::change_buffer::Entry;
+use crate::change_buffer::{Entry, Parts, SegmentLoader, Subtrees, View};
 use crate::state::State;
 use crate::watch::{Modes, WatchTable};
 
@@ -46,6 +48,10 @@ pub struct Registration {
     triggered: Triggered,
     /// Whether the client may have missed events that are no longer in the change buffer.
     pub has_gap: bool,
+    /// Whether the last step has stopped at a segment that is being loaded.
+    pub is_waiting: bool,
+    /// Whether segments that aren't in memory are replayed, too. The caller clears this if it takes too long.
+    pub loads_segments: bool,
     /// The work of replaying in the last step, in units of about 10 ns.
     pub work: usize,
 }
@@ -64,6 +70,8 @@ impl Registration {
             missed: MissedEvents::default(),
             triggered: Triggered::default(),
             has_gap: false,
+            is_waiting: false,
+            loads_segments: true,
             work: 0,
         }
     }
@@ -112,9 +120,11 @@ impl Registration {
         watches: &mut WatchTable,
         reader: Reader<'_>,
         request: &SetWatches<'_>,
+        load: &mut SegmentLoader<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
         self.work = 0;
+        self.is_waiting = false;
         let persistent = request.persistent.len() + request.persistent_recursive.len();
         // Compat: C-330 Apache ZooKeeper doesn't replay the events that persistent watches missed.
         if self.replayed < persistent
@@ -127,7 +137,7 @@ impl Registration {
             let all = plain.chain(recursive.map(modes(Modes::RECURSIVE)));
             let batch: Vec<(&str, Modes)> =
                 all.skip(self.replayed).take(self.paths_per_step).collect();
-            if !self.replay(state, reader, request, &batch, out) {
+            if !self.replay(state, reader, request, &batch, load, out) {
                 return Ok(true);
             }
             for (path, modes) in &batch {
@@ -153,6 +163,7 @@ impl Registration {
         reader: Reader<'_>,
         request: &SetWatches<'_>,
         batch: &[(&str, Modes)],
+        load: &mut SegmentLoader<'_>,
         out: &mut Vec<u8>,
     ) -> bool {
         let (buffer, client_zxid) = (&state.change_buffer, Zxid(request.relative_zxid));
@@ -162,11 +173,15 @@ impl Registration {
             self.has_gap |= batch
                 .iter()
                 .any(|it| !buffer.is_complete(it.0, client_zxid));
-            buffer.number_after(client_zxid)
+            let sealed = buffer.sealed_after(client_zxid).next();
+            sealed.map_or_else(
+                || buffer.open_view().number_after(client_zxid),
+                |it| it.summary.numbers.start,
+            )
         });
         self.has_gap |= number < buffer.first();
         number = number.max(buffer.first());
-        if buffer.entry(number).is_some() {
+        if number < buffer.end() {
             self.work += self.triggered.index(request, self.paths_per_step);
             if one_shots(request).nth(self.triggered.indexed).is_some() {
                 self.next_entry = Some(number);
@@ -174,17 +189,67 @@ impl Registration {
             }
         }
         let watched = Watched::of(batch);
-        while let Some(entry) = buffer.entry(number) {
-            if self.work > MAX_WORK_PER_STEP {
-                let backlog = buffer
-                    .number_after(state.last_zxid())
-                    .saturating_sub(number);
-                self.is_catching_up = is_continued && (!was_catching_up || backlog < self.backlog);
-                self.backlog = backlog;
-                self.next_entry = Some(number);
-                return false;
+        let mut replay = |this: &mut Self, view: View<'_>, from| {
+            this.replay_segment(state, reader, request, &watched, (view, from), out)
+        };
+        let subtrees =
+            LazyCell::new(|| BTreeSet::from_iter(batch.iter().map(|it| Subtrees::of(it.0))));
+        let mut stopped_at = None;
+        for segment in buffer.sealed_from(number) {
+            let from = number.max(segment.summary.numbers.start);
+            let is_wanted =
+                segment.events.is_some() || self.wants_saved(&segment.summary.subtrees, &subtrees);
+            if is_wanted {
+                let replayed = segment.read(Parts::Events, load, |view| replay(self, view, from));
+                self.is_waiting = replayed.is_none();
+                stopped_at = replayed.unwrap_or(Some(from));
+            } else if self.work > MAX_WORK_PER_STEP {
+                stopped_at = Some(segment.summary.numbers.end);
             }
-            let path = buffer.path(entry);
+            if stopped_at.is_some() {
+                break;
+            }
+        }
+        self.next_entry = stopped_at.or_else(|| replay(self, buffer.open_view(), number));
+        if let Some(number) = self.next_entry {
+            let backlog = buffer.end() - number;
+            self.is_catching_up = is_continued && (!was_catching_up || backlog < self.backlog);
+            self.backlog = backlog;
+            return false;
+        }
+        self.send_missed(state, reader, request, out);
+        true
+    }
+
+    /// Whether to replay a segment that isn't in memory, and has changes in the subtrees `changed`.
+    fn wants_saved(&mut self, changed: &Subtrees, watched: &BTreeSet<Subtrees>) -> bool {
+        self.work += watched.len();
+        // More events could overflow the connection, again after each reconnection.
+        self.loads_segments &= !self.missed.is_half_full();
+        let is_relevant = watched.iter().any(|it| changed.contains(it));
+        if is_relevant && !self.loads_segments {
+            // Events from before a gap may be outdated.
+            (self.has_gap, self.missed) = (true, MissedEvents::default());
+        }
+        is_relevant && self.loads_segments
+    }
+
+    /// Collects the events in a segment from the entry `from` on. Returns the number of the next entry
+    /// if this step has done enough work.
+    fn replay_segment(
+        &mut self,
+        state: &State,
+        reader: Reader<'_>,
+        request: &SetWatches<'_>,
+        watched: &Watched<'_>,
+        (view, from): (View<'_>, u64),
+        out: &mut Vec<u8>,
+    ) -> Option<u64> {
+        let mut number = from.max(view.number_after(Zxid(request.relative_zxid)));
+        while let Some((entry, path)) = view.entry(number) {
+            if self.work > MAX_WORK_PER_STEP {
+                return Some(number);
+            }
             self.work += 4 * work_of_change(path);
             for (event, path, acl, root) in watched.events(entry, path).into_iter().flatten() {
                 self.work += 4 * reader.ids.len();
@@ -192,9 +257,10 @@ impl Registration {
                     state,
                     ids: reader.ids,
                     number,
+                    zxid: entry.zxid,
                     work: &mut self.work,
                 };
-                let is_visible = state.permits_buffered(acl, PERM_READ, reader.ids)
+                let is_visible = state.permits_in(&view.events.acls, acl, PERM_READ, reader.ids)
                     && (event == EventType::NodeDeleted || access.permits(path, PERM_READ))
                     && (path == root || access.may_discover(root, path));
                 if !is_visible {
@@ -207,8 +273,7 @@ impl Registration {
                 self.send_missed(state, reader, request, out);
             }
         }
-        self.send_missed(state, reader, request, out);
-        true
+        None
     }
 
     fn send_missed(

@@ -16,7 +16,7 @@ use roo_zab::Event;
 use roo_zab::message::LinkId;
 
 use super::{FatalError, Host, ReceiveError, StorageWorker};
-use crate::cleanup::{log_lost_writes, log_replaced_files, remove_replaced};
+use crate::cleanup::{log_lost_writes, log_replaced_files, make_room};
 
 impl StorageWorker {
     /// Removes the records after `after` from the log, and keeps them aside.
@@ -56,7 +56,7 @@ impl StorageWorker {
         };
         if matches!(&installed, Err(FatalError::Log(error)) if error.is_full()) {
             // Make room for the next start.
-            remove_replaced(self.disk.as_ref(), &self.dir, host.now());
+            make_room(self.disk.as_ref(), &self.dir, host.now());
         }
         installed.map(|()| Event::SnapshotInstalled { link, zxid })
     }

@@ -584,8 +584,7 @@ impl Round<'_> {
     ) -> Progress {
         let RequestHeader { xid, op } = header;
         if op == op_code::FEED {
-            self.serve_feed(conn, header, body);
-            return Progress::Done;
+            return self.serve_feed(slot, conn, header, body);
         }
         match self.continue_set_watches(slot, conn, header) {
             ReadProgress::NotApplicable => {}

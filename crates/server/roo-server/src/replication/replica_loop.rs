@@ -213,6 +213,7 @@ impl ReplicaLoop {
     fn apply(&mut self, effects: &mut Vec<Effect>, pending: &mut PendingEffects) -> CommitProgress {
         let shared = &*self.shared;
         let mut state = shared.state.write_any_time();
+        let locked_at = self.started.elapsed();
         let mut dispatcher = Dispatcher::new(shared);
         let (now, before) = (shared.clock.now(), self.replica.role());
         self.replica
@@ -224,14 +225,18 @@ impl ReplicaLoop {
             CommitProgress::Done
         };
         let (applied, max_delay) = (state.last_zxid(), self.storage.max_delay());
-        pending
-            .outbox
-            .on_commit(applied, max_delay, self.started.elapsed());
+        let applied_at = self.started.elapsed();
+        pending.outbox.on_commit(applied, max_delay, applied_at);
+        self.metrics.count_write_lock(applied_at - locked_at);
+        let has_unsaved_changes = state.change_buffer().next_to_save().is_some();
         dispatcher.finish();
         match progress {
             // This thread would otherwise take the lock again before any other wakes up.
             CommitProgress::Yielded => RwLockWriteGuard::unlock_fair(state),
             CommitProgress::Done => drop(state),
+        }
+        if has_unsaved_changes {
+            shared.segments.wake();
         }
         self.metrics.measure_role(before, self.replica.role(), now);
         if before != self.replica.role() {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use roo_base::clock::Clock;
 use roo_base::log_limiter::LogLimiter;
@@ -123,6 +123,13 @@ impl ReplicaMetrics {
         for step in replica.take_steps() {
             tracing::trace!(target: "roo_zab::trace", "step {step}");
         }
+    }
+
+    pub(super) fn count_write_lock(&self, held: Duration) {
+        Counters::add(
+            &self.stats.counters.write_lock_microseconds,
+            usize::try_from(held.as_micros()).unwrap_or(0),
+        );
     }
 
     /// Counts a record from the leader that arrived while the storage queue was full.

@@ -18,6 +18,7 @@ use super::applied_state::AppliedState;
 use super::backup_state::BackupState;
 use super::inbox::Inbox;
 use super::scrub_state::ScrubState;
+use super::segment_cache::SegmentCache;
 use super::snapshot_publisher::SnapshotPublisher;
 use super::{EnsembleView, Shared};
 
@@ -31,6 +32,7 @@ pub struct StorageContext {
     pub(crate) health: Arc<Mutex<Health>>,
     pub(crate) sync_timer: Arc<SyncTimer>,
     pub(crate) scrub: Arc<ScrubState>,
+    pub(crate) segments: Arc<SegmentCache>,
     pub(crate) ensemble: Arc<EnsembleView>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) clock: Clock,
@@ -52,6 +54,7 @@ impl Shared {
             health: Arc::clone(&self.health),
             sync_timer: Arc::clone(&self.sync_timer),
             scrub: Arc::clone(&self.scrub),
+            segments: Arc::clone(&self.segments),
             ensemble: Arc::clone(&self.ensemble),
             inbox: Arc::clone(&self.inbox),
             clock: self.clock,

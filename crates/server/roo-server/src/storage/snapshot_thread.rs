@@ -20,7 +20,7 @@ use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_history::snapshot::trailer;
-use roo_node::cleanup::{PurgePolicy, remove_replaced};
+use roo_node::cleanup::{PurgePolicy, make_room};
 use roo_peer::{LinkGone, PeerLinks};
 use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
@@ -183,7 +183,7 @@ impl SnapshotThread {
                 ) {
                     restart_process("there is room on the disk");
                 }
-                self.remove_replaced();
+                self.make_room();
             }
             if let Some(purge) = &self.purge
                 && Instant::now() >= next_purge
@@ -194,11 +194,11 @@ impl SnapshotThread {
         }
     }
 
-    fn remove_replaced(&self) {
+    fn make_room(&self) {
         let StorageContext {
             disk, dir, clock, ..
         } = &*self.shared;
-        remove_replaced(disk.as_ref(), dir, clock.wall());
+        make_room(disk.as_ref(), dir, clock.wall());
     }
 
     /// Whether a requested snapshot is still needed. Writing abandoned ones would delay learners
@@ -293,7 +293,7 @@ impl SnapshotThread {
         Counters::inc(&self.shared.stats.counters.snapshot_error_count);
         tracing::error!(%error, "cannot write a snapshot; the log still holds everything");
         if error.is_full() {
-            self.remove_replaced();
+            self.make_room();
         }
     }
 
@@ -336,7 +336,7 @@ impl SnapshotThread {
         if let Some(purge) = &self.purge {
             purge.run(&self.shared);
         }
-        self.remove_replaced();
+        self.make_room();
         let Err(missing) = fits() else {
             return true;
         };
@@ -432,6 +432,8 @@ impl SnapshotThread {
     fn begin(&self, part_bytes: usize) -> Slices<'_> {
         let mut bytes = Vec::new();
         let mut state = self.shared.state.write();
+        state.seal_changes();
+        self.shared.segments.wake();
         let meta = state.begin_snapshot(&mut bytes);
         let generation = self.shared.state.generation();
         drop(state);

@@ -1,0 +1,179 @@
+//! The thread that saves the segments of the change buffer, loads them for readers, and removes old
+//! files. Nothing waits for it except those readers, and its failures only shorten the history.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use roo_base::log_limiter::LogLimiter;
+use roo_config::ServerConfig;
+use roo_proto::ids::Time;
+use roo_state::change_buffer::{Events, Location, Parts, Segment};
+use roo_store::change_files::ChangeFiles;
+use roo_telemetry::counters::Counters;
+
+use crate::shared::storage_context::StorageContext;
+use crate::storage::disk_space::can_spare;
+
+/// A file covers this fraction of the limits for size and age.
+const FILES: u64 = 32;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct ChangeThread {
+    shared: Arc<StorageContext>,
+    files: ChangeFiles,
+    max_bytes: u64,
+    max_age_ms: u64,
+    /// When the last file was ended.
+    rolled_at: Time,
+    warning: LogLimiter,
+}
+
+impl ChangeThread {
+    pub(crate) fn new(shared: Arc<StorageContext>, config: &ServerConfig) -> Self {
+        Self {
+            files: ChangeFiles::find(&shared.disk, shared.dir.root()),
+            max_bytes: config.change_history_disk_bytes,
+            max_age_ms: config.change_history_age_ms,
+            rolled_at: shared.clock.now(),
+            warning: LogLimiter::default(),
+            shared,
+        }
+    }
+
+    /// Runs until the server stops, and all sealed segments are saved.
+    pub(crate) fn run(mut self) {
+        loop {
+            let is_stopping = self.shared.stopping.load(Ordering::SeqCst);
+            self.remove_old_files();
+            let unsaved = self
+                .shared
+                .state
+                .read_any_time()
+                .change_buffer()
+                .next_to_save()
+                .cloned();
+            let request = self.shared.segments.next_request();
+            match (&unsaved, &request) {
+                (None, _) if is_stopping => return,
+                (None, None) => self.shared.segments.wait(CHECK_INTERVAL),
+                _ => {}
+            }
+            if let Some(segment) = unsaved {
+                let location = self.save(&segment);
+                self.shared
+                    .state
+                    .write_any_time()
+                    .change_buffer_mut()
+                    .on_saved(&segment.summary, location);
+            }
+            if let Some((segment, parts)) = request {
+                self.load(segment, parts);
+            }
+        }
+    }
+
+    fn has_space(&self) -> bool {
+        let snapshot_bytes = self.shared.state.read_any_time().snapshot_bytes();
+        can_spare(
+            &*self.shared.disk,
+            &self.shared.dir.snapshots,
+            0,
+            snapshot_bytes,
+        )
+    }
+
+    fn save(&mut self, segment: &Segment) -> Option<Location> {
+        let (summary, events) = (&segment.summary, segment.events.as_ref()?);
+        if !self.has_space() {
+            self.warn("the disk has too little space");
+            return None;
+        }
+        if segment.contents.is_none() {
+            self.warn("the disk is too slow for the data of all changes");
+        }
+        let (now, newest) = (
+            self.shared.clock.now(),
+            self.files.files().values().next_back(),
+        );
+        if newest.is_some_and(|it| it.bytes >= self.max_bytes / FILES)
+            || now.millis_since(self.rolled_at) >= self.max_age_ms / FILES
+        {
+            self.files.roll();
+            self.rolled_at = now;
+        }
+        let (summary, events) = (summary.encode(events), events.encode(summary));
+        let contents = segment.contents.as_deref().unwrap_or_default();
+        let saved = self
+            .files
+            .append(&summary, &events, contents, self.shared.clock.wall());
+        let (file, offset) = saved
+            .inspect_err(|error| self.warn(&format!("cannot write it: {error}")))
+            .ok()?;
+        Counters::add(
+            &self.shared.stats.counters.change_history_written_bytes,
+            summary.len() + events.len() + contents.len(),
+        );
+        Some(Location { file, offset })
+    }
+
+    fn load(&mut self, mut segment: Segment, parts: Parts) {
+        let Some(Location { file, offset }) = segment.location else {
+            return;
+        };
+        let loaded = self.files.read(file, offset).and_then(|mut blocks| {
+            segment.events = Some(Arc::new(Events::decode(&blocks.next()?, &segment.summary)?));
+            if parts == Parts::EventsAndContents {
+                segment.contents = Some(blocks.next()?.into());
+            }
+            Some(segment)
+        });
+        if let Some(segment) = loaded {
+            return self.shared.segments.insert(segment, parts);
+        }
+        if self.files.files().contains_key(&file) {
+            self.warn(&format!("{file}.data is missing or damaged"));
+        }
+        self.remove(file);
+    }
+
+    fn remove_old_files(&mut self) {
+        while let Some((&file, oldest)) = self.files.files().first_key_value() {
+            let needed = self
+                .shared
+                .state
+                .read_any_time()
+                .change_buffer()
+                .oldest_file();
+            let bytes: u64 = self.files.files().values().map(|it| it.bytes).sum();
+            let is_recent =
+                self.shared.clock.wall().0.abs_diff(oldest.modified.0) <= self.max_age_ms;
+            if needed.is_some_and(|it| it <= file)
+                && bytes <= self.max_bytes
+                && is_recent
+                && self.has_space()
+            {
+                return;
+            }
+            self.remove(file);
+        }
+    }
+
+    fn remove(&mut self, file: u64) {
+        self.shared
+            .state
+            .write_any_time()
+            .change_buffer_mut()
+            .forget_files(file);
+        self.files.remove(file);
+    }
+
+    fn warn(&self, why: &str) {
+        if self.warning.is_due(self.shared.clock.now()) {
+            tracing::warn!(
+                "the change history in dataDir/changes is shorter than configured: {why}. No znodes are affected"
+            );
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The files in `dataDir/changes`, which keep older segments of the change buffer (ADR 0064).
+//!
+//! ```text
+//! N.data  := header | (block of events, block of contents)*
+//! N.index := header | block of (offset in N.data u64 | summary)*
+//! block   := length u32 | adler32 u32 | bytes, which are sealed if the file is encrypted
+//! ```
+//!
+//! Nothing is synced, and nothing else depends on these files.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use roo_proto::ids::{WallTime, Zxid};
+
+use crate::disk::{Disk, DiskFile, OpenMode, read_full_at};
+use crate::encryption::{self, Content, FileCipher, Nonces};
+use crate::keys::Keys;
+use crate::log::append_file::AppendFile;
+
+/// The header of a file that isn't encrypted.
+const MAGIC: [u8; 8] = *b"ROOCHNG1";
+
+const DIR: &str = "changes";
+const DATA: &str = "data";
+const INDEX: &str = "index";
+const BLOCK_HEADER_LEN: usize = 8;
+
+/// A sync of the log may have to wait for one write. The page cache would write many megabytes at once.
+const MAX_WRITE_BYTES: usize = 64 << 10;
+
+/// A data file together with its index.
+#[derive(Clone, Copy, Debug)]
+pub struct FileInfo {
+    pub bytes: u64,
+    pub modified: WallTime,
+}
+
+struct Writer {
+    file: AppendFile,
+    cipher: Option<FileCipher>,
+}
+
+impl Writer {
+    fn create(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
+        let key = disk.keys().and_then(Keys::for_new_files);
+        let (cipher, header) = key
+            .map(|key| FileCipher::create(key, Content::Changes, Zxid::ZERO))
+            .transpose()?
+            .unzip();
+        let header = header.as_ref().map_or(&MAGIC[..], |it| it);
+        let file = AppendFile::create(disk, path, OpenMode::CreateDirect, MAX_WRITE_BYTES, header)?;
+        Ok(Self { file, cipher })
+    }
+
+    fn append(&mut self, blocks: &[&[u8]]) -> io::Result<()> {
+        let mut out = Vec::with_capacity(
+            blocks
+                .iter()
+                .map(|it| BLOCK_HEADER_LEN + it.len() + encryption::OVERHEAD)
+                .sum(),
+        );
+        for block in blocks {
+            let start = out.len();
+            out.extend([0; BLOCK_HEADER_LEN]);
+            match &self.cipher {
+                Some(cipher) => cipher.seal(
+                    &mut Nonces::random()?,
+                    self.file.end() + start as u64,
+                    block,
+                    &mut out,
+                )?,
+                None => out.extend_from_slice(block),
+            }
+            let (header, body) = out[start..].split_at_mut(BLOCK_HEADER_LEN);
+            let length = u32::try_from(body.len()).map_err(io::Error::other)?;
+            header.copy_from_slice(
+                [length, simd_adler32::adler32(&&*body)]
+                    .map(u32::to_be_bytes)
+                    .as_flattened(),
+            );
+        }
+        self.file.append(&out)
+    }
+}
+
+/// Reads consecutive blocks. It ends at the first one that is damaged.
+pub struct Blocks {
+    file: Box<dyn DiskFile>,
+    len: u64,
+    cipher: Option<FileCipher>,
+    offset: u64,
+}
+
+impl Blocks {
+    /// Returns `None` unless the file is readable, and encrypted if and only if new ones are.
+    fn open(disk: &dyn Disk, path: &Path) -> Option<Self> {
+        let (file, mut header) = (
+            disk.open(path, OpenMode::Read).ok()?,
+            [0; encryption::HEADER_LEN],
+        );
+        read_full_at(&*file, 0, &mut header).ok()?;
+        let (cipher, offset) = match disk.keys().and_then(Keys::for_new_files) {
+            Some(_) => (
+                Some(FileCipher::open(disk.keys(), Content::Changes, path, &header).ok()?),
+                header.len(),
+            ),
+            None => header.starts_with(&MAGIC).then_some((None, MAGIC.len()))?,
+        };
+        Some(Self {
+            len: file.size().ok()?,
+            file,
+            cipher,
+            offset: offset as u64,
+        })
+    }
+}
+
+impl Iterator for Blocks {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let (position, mut header) = (self.offset, [[0; 4]; 2]);
+        let room = self
+            .len
+            .checked_sub(position)?
+            .checked_sub(BLOCK_HEADER_LEN as u64)?;
+        read_full_at(&*self.file, position, header.as_flattened_mut()).ok()?;
+        let [length, checksum] = header.map(u32::from_be_bytes);
+        let mut body = (u64::from(length) <= room).then(|| vec![0; length as usize])?;
+        read_full_at(&*self.file, position + BLOCK_HEADER_LEN as u64, &mut body).ok()?;
+        if simd_adler32::adler32(&&*body) != checksum {
+            return None;
+        }
+        self.offset += (BLOCK_HEADER_LEN + body.len()) as u64;
+        match &self.cipher {
+            Some(cipher) => cipher
+                .open_in_place(position, &mut body)
+                .map(<[u8]>::to_vec),
+            None => Some(body),
+        }
+    }
+}
+
+pub struct ChangeFiles {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    files: BTreeMap<u64, FileInfo>,
+    /// The highest number that a file has had.
+    newest: u64,
+    /// The data file and the index with that number, while they are open.
+    open: Option<(Writer, Writer)>,
+}
+
+/// The number, path and length of each of our files in `dir`.
+fn list(disk: &dyn Disk, dir: &Path) -> impl Iterator<Item = (u64, PathBuf, u64)> {
+    disk.list(dir)
+        .unwrap_or_default()
+        .into_iter()
+        .filter_map(move |entry| {
+            let (number, _) = entry
+                .name
+                .split_once('.')
+                .filter(|it| [DATA, INDEX].contains(&it.1))?;
+            Some((
+                number.parse::<u32>().ok()?.into(),
+                dir.join(&entry.name),
+                entry.len,
+            ))
+        })
+}
+
+/// Removes all files below the data directory `root`, as far as that is possible.
+pub fn remove_all(disk: &dyn Disk, root: &Path) {
+    list(disk, &root.join(DIR)).for_each(|(_, path, _)| drop(disk.remove(&path)));
+}
+
+impl ChangeFiles {
+    /// Lists the files below the data directory `root`. Changes nothing.
+    #[must_use]
+    pub fn find(disk: &Arc<dyn Disk>, root: &Path) -> Self {
+        let (dir, mut files) = (root.join(DIR), BTreeMap::new());
+        for (number, path, len) in list(&**disk, &dir) {
+            let modified = disk.modified(&path).unwrap_or(WallTime(0));
+            files
+                .entry(number)
+                .or_insert(FileInfo { bytes: 0, modified })
+                .bytes += len;
+        }
+        let newest = files.keys().next_back().copied().unwrap_or(0);
+        Self {
+            disk: Arc::clone(disk),
+            dir,
+            files,
+            newest,
+            open: None,
+        }
+    }
+
+    fn path(&self, number: u64, extension: &str) -> PathBuf {
+        self.dir.join(format!("{number}.{extension}"))
+    }
+
+    /// The files by their numbers.
+    #[must_use]
+    pub const fn files(&self) -> &BTreeMap<u64, FileInfo> {
+        &self.files
+    }
+
+    /// Calls `f` with the file number, offset and summary of each segment, oldest first.
+    pub fn read_indexes(&self, mut f: impl FnMut(u64, u64, &[u8])) {
+        for number in self.files.keys() {
+            for block in Blocks::open(&*self.disk, &self.path(*number, INDEX))
+                .into_iter()
+                .flatten()
+            {
+                if let Some((offset, summary)) = block.split_first_chunk() {
+                    f(*number, u64::from_be_bytes(*offset), summary);
+                }
+            }
+        }
+    }
+
+    /// The blocks of a segment: its events, and then its contents. `None` if the file can't be read.
+    #[must_use]
+    pub fn read(&self, number: u64, offset: u64) -> Option<Blocks> {
+        Some(Blocks {
+            offset,
+            ..Blocks::open(&*self.disk, &self.path(number, DATA))?
+        })
+    }
+
+    /// Saves a segment, and returns its file number and offset.
+    ///
+    /// # Errors
+    /// If the disk fails. The next segment then begins a new file.
+    pub fn append(
+        &mut self,
+        summary: &[u8],
+        events: &[u8],
+        contents: &[u8],
+        now: WallTime,
+    ) -> io::Result<(u64, u64)> {
+        let (mut data, mut index) = match self.open.take() {
+            Some(open) => open,
+            None => {
+                self.disk.create_dir_all(&self.dir)?;
+                self.newest += 1;
+                self.files.insert(
+                    self.newest,
+                    FileInfo {
+                        bytes: 0,
+                        modified: now,
+                    },
+                );
+                let create =
+                    |extension| Writer::create(&*self.disk, &self.path(self.newest, extension));
+                (create(DATA)?, create(INDEX)?)
+            }
+        };
+        let offset = data.file.end();
+        data.append(&[events, contents])?;
+        index.append(&[&[&offset.to_be_bytes(), summary].concat()])?;
+        self.files.insert(
+            self.newest,
+            FileInfo {
+                bytes: data.file.end() + index.file.end(),
+                modified: now,
+            },
+        );
+        self.open = Some((data, index));
+        Ok((self.newest, offset))
+    }
+
+    /// Ends the current file; the next segment begins a new one.
+    pub fn roll(&mut self) {
+        self.open = None;
+    }
+
+    /// Removes a file and its index. If that fails, the next start tries again.
+    pub fn remove(&mut self, number: u64) {
+        self.open.take_if(|_| number == self.newest);
+        self.files.remove(&number);
+        for extension in [INDEX, DATA] {
+            let _ = self.disk.remove(&self.path(number, extension));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encryption::tests::disks;
+
+    #[test]
+    fn segments_are_read_back_unchanged_or_not_at_all() {
+        for sim in disks() {
+            let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(sim.clone()), Path::new("/d"));
+            let parts: [&[u8]; 3] = [b"secret summary", b"secret events", b"secret contents"];
+            ChangeFiles::find(&disk, root)
+                .append(parts[0], parts[1], parts[2], WallTime(0))
+                .unwrap();
+            let read = || {
+                let (files, mut found) = (ChangeFiles::find(&disk, root), Vec::new());
+                files.read_indexes(|number, offset, summary| {
+                    found.push(summary.to_vec());
+                    found.extend(files.read(number, offset).into_iter().flatten());
+                });
+                found
+            };
+            assert_eq!(read(), parts);
+            for (path, content) in sim.files() {
+                assert_eq!(
+                    content.windows(6).any(|it| it == b"secret"),
+                    disk.keys().is_none()
+                );
+                for offset in 0..256 {
+                    sim.flip(&path, offset, 0x81);
+                    let found = read();
+                    assert_eq!(found, parts[..found.len()]);
+                    sim.flip(&path, offset, 0x81);
+                }
+            }
+            remove_all(&*disk, root);
+            assert_eq!(sim.files(), []);
+        }
+    }
+}
