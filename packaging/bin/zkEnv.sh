@@ -30,6 +30,7 @@ case $ZOOCFG in
 esac
 # shellcheck source=/dev/null
 [ ! -f "$ZOOCFGDIR/java.env" ] || . "$ZOOCFGDIR/java.env"
+ZOO_LOG_DIR=${ZOO_LOG_DIR:-$ZOOKEEPER_PREFIX/logs}
 # Apache's scripts pass these to Java even if the files don't export them.
 export SERVER_JVMFLAGS JVMFLAGS CLIENT_JVMFLAGS ZOO_DATADIR_AUTOCREATE_DISABLE
 # The files are written for bash. After another shell, the server evaluates them itself.

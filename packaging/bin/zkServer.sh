@@ -39,18 +39,22 @@ is_running() {
 }
 
 start() {
-  echo "Using config: $ZOOCFG" >&2
   printf 'Starting zookeeper ... '
   pid_file=$(pid_file)
   if is_running "$pid_file"; then
     echo "already running as process $(cat "$pid_file")."
     return 1
   fi
-  log_dir=${ZOO_LOG_DIR:-$ZOOBINDIR/../logs}
-  mkdir -p "$log_dir" "$(dirname "$pid_file")" || return
-  log=$log_dir/zookeeper-$(id -un)-server-$(uname -n).out
+  mkdir -p "$ZOO_LOG_DIR" "$(dirname "$pid_file")"
+  # Without this file, nothing could stop the server.
+  if ! true >"$pid_file"; then
+    echo "FAILED TO WRITE PID"
+    return 1
+  fi
+  # shellcheck disable=SC3028 # Other shells than bash use the default.
+  log=$ZOO_LOG_DIR/zookeeper-$USER-server-${HOSTNAME:-$(uname -n)}.out
   nohup "$ROO" server "$config" >"$log" 2>&1 </dev/null &
-  echo $! >"$pid_file" || return
+  printf %s $! >"$pid_file" || return
   sleep 1
   if is_running "$pid_file"; then
     echo STARTED
@@ -77,21 +81,21 @@ stop() {
 # Tests wait for a line that Apache's server logs at its start.
 export ROOKEEPER_STARTED_BY_SCRIPT=1
 
+echo "Using config: $ZOOCFG" >&2
 case $1 in
   start) start ;;
   start-foreground) exec "$ROO" server "$config" ;;
   stop) stop ;;
   restart) stop && start ;;
   status)
-    echo "Using config: $ZOOCFG" >&2
     "$ROO" server "$config" --status || {
       echo "Error contacting service. It is probably not running."
       exit 1
     }
     ;;
-  version) echo "ZooKeeper, version 3.10.0-rookeeper-$("$ROO" --version | cut -d ' ' -f 2)" ;;
-  print-cmd) echo "\"$ROO\" server \"$ZOOCFG\"" ;;
-  print-classpath) ;;
+  version) echo "Apache ZooKeeper, version 3.10.0-rookeeper-$("$ROO" --version | cut -d ' ' -f 2) (RooKeeper, a compatible server)" ;;
+  print-cmd) echo "\"$ROO\" server \"$config\"" ;;
+  print-classpath) echo "CLASSPATH=$CLASSPATH" ;;
   *)
     echo "Usage: $0 [--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd} [<file>]" >&2
     exit 2

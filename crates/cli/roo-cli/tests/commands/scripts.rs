@@ -95,3 +95,25 @@ fn a_server_that_is_no_member_and_has_no_client_port_yet_is_alive() {
     server.await_out("  not listening for clients: clientPort isn't set");
     probe().assert_code(0);
 }
+
+#[test]
+fn a_server_in_the_background_has_apaches_files() {
+    let dir = configured("admin.enableServer=false\n");
+    let dir = dir.path();
+    let run = |line: &str, pid_file: &str| {
+        let mut command = script(dir, "zkServer.sh", line);
+        command.envs([("USER", "ann"), ("HOSTNAME", "zk1")]);
+        command.env("ZOO_LOG_DIR", dir.join("logs"));
+        Output::of(command.env("ZOOPIDFILE", dir.join(pid_file)))
+    };
+    run("version", "pid").assert_out("Apache ZooKeeper, version 3.10.0");
+    run("start", "zoo.cfg/pid").assert_all(1, &["FAILED TO WRITE PID"]);
+    let started = run("start", "pid");
+    let pid = fs::read_to_string(dir.join("pid"));
+    run("stop", "pid")
+        .assert_out("STOPPED")
+        .assert_err("Using config");
+    started.assert_all(0, &["STARTED"]);
+    pid.unwrap().parse::<u32>().unwrap();
+    assert!(dir.join("logs/zookeeper-ann-server-zk1.out").exists());
+}
