@@ -34,8 +34,11 @@ pid_file() {
   echo "${ZOOPIDFILE:-$(setting dataDir)/zookeeper_server.pid}"
 }
 
+# If a container's first process collects no children, a server that has ended remains as a zombie. Its
+# files and ports are free when only one thread is left.
 is_running() {
-  [ -f "$1" ] && kill -0 "$(cat "$1")" 2>/dev/null
+  [ -f "$1" ] && pid=$(cat "$1") && kill -0 "$pid" 2>/dev/null &&
+    [ "$(grep -Ecs '^(State:.Z|Threads:.1$)' "/proc/$pid/status")" != 2 ]
 }
 
 start() {

@@ -117,3 +117,15 @@ fn a_server_in_the_background_has_apaches_files() {
     pid.unwrap().parse::<u32>().unwrap();
     assert!(dir.join("logs/zookeeper-ann-server-zk1.out").exists());
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn stop_does_not_wait_for_a_zombie() {
+    let dir = configured("");
+    let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+    let file = dir.path().join("pid");
+    fs::write(&file, child.id().to_string()).unwrap();
+    let output = Output::of(script(dir.path(), "zkServer.sh", "stop").env("ZOOPIDFILE", file));
+    child.wait().unwrap();
+    output.assert_all(0, &["STOPPED"]);
+}
