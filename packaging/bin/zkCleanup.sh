@@ -8,8 +8,15 @@
 ZOOBINDIR=$(dirname "$(readlink -f "$0")")
 # shellcheck source=packaging/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh"
+
+# Apache's script has one exit code for all failures.
+purge() {
+  "$ROO" server "$@" || exit 1
+  exit 0
+}
+
 case $#:$1:$2:$3 in
-  2:-n:*) exec "$ROO" server "$ZOOCFG" --purge "$2" ;;
+  2:-n:*) purge "$ZOOCFG" --purge "$2" ;;
   3:*:-n:*) set -- "$1" "$@" ;;
   4:*:*:-n) ;;
   *)
@@ -18,4 +25,4 @@ case $#:$1:$2:$3 in
     ;;
 esac
 [ -f "$ZOOCFG" ] || ZOOCFG=
-exec "$ROO" server ${ZOOCFG:+"$ZOOCFG"} "-DdataLogDir=$1" "-DdataDir=$2" --purge "$4"
+purge ${ZOOCFG:+"$ZOOCFG"} "-DdataLogDir=$1" "-DdataDir=$2" --purge "$4"

@@ -8,8 +8,9 @@ ZOOBINDIR=$(dirname "$(readlink -f "$0")")
 # shellcheck source=packaging/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh"
 
+# Callers look for "already exists" in the standard output.
 fail() {
-  echo "$1" >&2
+  echo "$1"
   exit 1
 }
 
@@ -19,16 +20,18 @@ while [ $# -gt 0 ]; do
     --myid=*) MYID=${1#*=} ;;
     --configfile) ZOOCFG=$2 && shift ;;
     --myid) MYID=$2 && shift ;;
+    '') break ;;
     --force) FORCE=1 ;;
     *) fail "Usage: $0 [--configfile FILE] [--myid N] [--force]" ;;
   esac
   shift
 done
+[ -e "$ZOOCFG" ] || fail "cannot find the configuration $ZOOCFG"
 data=$(setting dataDir)
 logs=$(setting dataLogDir)
 [ -n "$data" ] || fail "cannot find dataDir in $ZOOCFG"
 for dir in "$data" "${logs:-$data}"; do
-  [ "$FORCE" = 1 ] || [ ! -d "$dir/version-2" ] || fail "$dir/version-2 already exists; --force deletes its data"
+  [ "$FORCE" = 1 ] || [ ! -d "$dir/version-2" ] || fail "data directory already exists at $dir; --force deletes its data"
 done
 set -e
 for dir in "$data" "${logs:-$data}"; do
@@ -36,5 +39,8 @@ for dir in "$data" "${logs:-$data}"; do
   rm -rf "$dir/version-2" "$dir/myid" "$dir/roo.meta" "$dir/roo.dynamic"
   mkdir -p "$dir/version-2"
 done
-[ -z "$MYID" ] || echo "$MYID" >"$data/myid"
+if [ -n "$MYID" ]; then
+  echo "$MYID" >"$data/myid"
+  echo "Using myid of $MYID"
+fi
 touch "$data/initialize"

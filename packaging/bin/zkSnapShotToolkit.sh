@@ -20,4 +20,8 @@ if [ $# != 1 ]; then
   echo "Usage: $0 [-d|-json] snapshot_file" >&2
   exit 2
 fi
+if [ ! -r "$1" ]; then
+  echo "$0: cannot read $1" >&2
+  exit 2
+fi
 exec "$ROO" snapshot dump ${json:+"$json"} -- "$1"

@@ -7,19 +7,31 @@
 ZOOBINDIR=$(dirname "$(readlink -f "$0")")
 # shellcheck source=packaging/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh"
+
+usage="Usage: $0 [-dhvy] txn_log_file"
+
+fail() {
+  echo "$1" >&2
+  exit 1
+}
+
 for word; do
   shift
+  # Long options can have one dash or two, and short ones can be joined.
   case $word in
-    -d | --dump | -v | --verbose) ;;
-    -r | --recover | -c | --chop)
-      echo "$0: $word isn't supported: a server drops an unfinished record by itself, and \`roo log check\` shows other damage" >&2
-      exit 2
-      ;;
+    -dump | --dump | -verbose | --verbose | -yes | --yes) continue ;;
+    -help | --help) word=-h ;;
+    -recover | --recover) word=-r ;;
+    -chop | --chop | -z* | --zxid*) word=-c ;;
+  esac
+  case $word in
+    -*[!cdhrvyz]*) fail "$usage" ;;
+    -*h*) echo "$usage" && exit ;;
+    -*r*) fail "$0 doesn't rewrite checksums. Find the damage with \`roo log check FILE\`, and get intact data from another server or with \`roo restore\`" ;;
+    -*[cz]*) fail "$0 doesn't cut logs. For the data up to a zxid, use \`roo restore DATADIR --at ZXID --new-ensemble DIR\`" ;;
+    -*) ;;
     *) set -- "$@" "$word" ;;
   esac
 done
-if [ $# != 1 ]; then
-  echo "Usage: $0 [-d] txn_log_file" >&2
-  exit 2
-fi
+[ $# = 1 ] || fail "$usage"
 exec "$ROO" log dump -- "$1"

@@ -34,7 +34,7 @@ fn java_env_can_name_the_whole_path_and_a_start_logs_apaches_words() {
     server.await_log("binding to port");
     server.session().create("/a", b"").unwrap();
     server.stop();
-    initialize("--myid 1").assert_code(1);
+    initialize("--myid 1").assert_all(1, &["already exists"]);
     initialize("--force").assert_code(0);
     let server = Server::start(script(dir, "zkServer.sh", "start-foreground"));
     assert!(!server.session().exists("/a").unwrap());
@@ -53,7 +53,7 @@ fn cleanup_keeps_the_newest_snapshots_of_a_running_server() {
     await_true("there are old snapshots", || {
         session.set("/", b"x").is_ok() && snapshots() >= 8
     });
-    Output::of(&mut script(dir.path(), "zkCleanup.sh", "-n 2")).assert_code(2);
+    Output::of(&mut script(dir.path(), "zkCleanup.sh", "-n 2")).assert_code(1);
     Output::of(&mut script(dir.path(), "zkCleanup.sh", "-n 3"))
         .assert_code(0)
         .assert_out("Removing file");
@@ -128,4 +128,19 @@ fn stop_does_not_wait_for_a_zombie() {
     let output = Output::of(script(dir.path(), "zkServer.sh", "stop").env("ZOOPIDFILE", file));
     child.wait().unwrap();
     output.assert_all(0, &["STOPPED"]);
+}
+
+#[test]
+fn the_log_toolkit_takes_apaches_options_or_names_another_command() {
+    let (dir, server) = standalone("");
+    server.session().create("/logged", b"").unwrap();
+    server.stop();
+    let run = |line: &str| {
+        Output::of(script(dir.path(), "zkTxnLogToolkit.sh", line).current_dir(dir.path()))
+    };
+    run("-dv --yes data").assert_all(0, &["/logged"]);
+    run("-h").assert_all(0, &["Usage"]);
+    run("-d").assert_code(1);
+    run("-ry data").assert_code(1).assert_err("roo log check");
+    run("-c -z 1 data").assert_code(1).assert_err("--at ZXID");
 }
