@@ -41,6 +41,28 @@ setting() {
   sed -n "s/[[:space:]]*\$//; s/^[[:space:]]*$1[[:space:]]*[=:][[:space:]]*//p" "$ZOOCFG" | tail -n 1
 }
 
+# Prints a line for each node of a snapshot: its path, its number of descendants, and the bytes of data in
+# its subtree. Tabs separate them; a path can't contain one.
+subtree_sizes() {
+  { "$ROO" snapshot dump --json -- "$1" || printf '\nfailed\n'; } | awk '
+    $0 == "failed" { failed = 1; print previous >"/dev/stderr"; exit 1 }
+    NF { previous = $0 }
+    /"stat":/ && match($0, /"path":"([^"\\]|\\.)*"/) {
+      rest = substr($0, RSTART + 8, RLENGTH - 9)
+      for (path = ""; (at = index(rest, "\\")); rest = substr(rest, at + 2))
+        path = path substr(rest, 1, at - 1) substr(rest, at + 1, 1)
+      path = path rest
+      size = match($0, /"data":"[^"=]*/) ? int((RLENGTH - 8) * 3 / 4) : 0
+      bytes[path] += size
+      while (path != "/" && sub("/[^/]*$", "", path)) {
+        if (path == "") path = "/"
+        bytes[path] += size
+        nodes[path]++
+      }
+    }
+    END { if (!failed) for (path in bytes) printf "%s\t%.0f\t%.0f\n", path, nodes[path], bytes[path] }'
+}
+
 if [ -z "$ROO" ]; then
   ROO=$ZOOBINDIR/roo
   [ -x "$ROO" ] || ROO=$(command -v roo) || {

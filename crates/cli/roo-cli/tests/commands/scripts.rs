@@ -144,3 +144,29 @@ fn the_log_toolkit_takes_apaches_options_or_names_another_command() {
     run("-ry data").assert_code(1).assert_err("roo log check");
     run("-c -z 1 data").assert_code(1).assert_err("--at ZXID");
 }
+
+#[test]
+fn the_snapshot_scripts_add_up_subtrees() {
+    let (dir, server) = standalone("autopurge.purgeInterval=0\nsnapCount=4\n");
+    let files = dir.path().join("data/version-2");
+    let run =
+        |name: &str, line: &str| Output::of(script(dir.path(), name, line).current_dir(&files));
+    let summary = |line: &str| run("zkSnapshotRecursiveSummaryToolkit.sh", line);
+    let mut session = server.session();
+    session.create("/a", b"1").unwrap();
+    session.create("/a/b \"c", b"23").unwrap();
+    let mut file = None;
+    await_true("a snapshot has both nodes", || {
+        session.set("/a", b"1").unwrap();
+        file = file_names(&files).into_iter().find(|it| {
+            it.strip_prefix("snapshot.")
+                .is_some_and(|zxid| u64::from_str_radix(zxid, 16).is_ok())
+                && summary(&format!("{it} /a 0")).out == " /a\n   children: 1\n   data: 3\n"
+        });
+        file.is_some()
+    });
+    let line = format!("-l snapshot.0 --right={} -b 1 -n 9", file.unwrap());
+    run("zkSnapshotComparer.sh", &line).assert_all(0, &["/a/b \"c: only in right, +2 bytes"]);
+    summary("snapshot.0 /a 0").assert_code(1);
+    summary("missing / 0").assert_code(1);
+}
