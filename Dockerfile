@@ -2,6 +2,7 @@
 # official one. With `--build-arg VARIANT=minimal`, it contains little more than the program.
 # `cargo xtask release` has the program already, and replaces the stage `files` by a directory.
 
+# The FROM lines repeat these defaults, or else buildah 1.28 would skip the stages that they name.
 ARG VARIANT=full
 ARG SYSTEM=system
 
@@ -18,7 +19,7 @@ FROM docker.io/library/debian:bookworm-slim AS system
 RUN apt-get update && apt-get install --yes --no-install-recommends curl netcat-openbsd procps wget && \
   rm -r /var/lib/apt/lists && useradd --uid 1000 --home-dir /data zookeeper
 
-FROM ${SYSTEM} AS full
+FROM ${SYSTEM:-system} AS full
 COPY --from=files /full/ /
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/apache-zookeeper-3.10.0-bin/bin
 ENV ROOKEEPER_IN_IMAGE=1
@@ -31,7 +32,7 @@ ENV PATH=/usr/bin
 USER 1000:1000
 ENTRYPOINT ["/usr/bin/roo"]
 
-FROM ${VARIANT}
+FROM ${VARIANT:-full}
 LABEL org.opencontainers.image.title="RooKeeper" \
       org.opencontainers.image.description="A coordination service compatible with Apache ZooKeeper" \
       org.opencontainers.image.version="0.3.0" \
