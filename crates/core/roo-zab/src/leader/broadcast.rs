@@ -13,7 +13,7 @@ use roo_proto::recovery::WitnessedZxids;
 
 use super::{Leader, LeaderStage, LearnerLink};
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
-use crate::message::{LinkId, Message, Proposal};
+use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 
@@ -129,8 +129,8 @@ impl Leader {
             if must_wait || !self.is_acknowledged(proposal.zxid, server) {
                 break;
             }
-            let proposal = proposal.clone();
-            self.commit(&proposal, server, effects);
+            let last = self.end_of_run(proposal, server).clone();
+            self.commit(&last, server, effects);
         }
         self.trim(server);
         self.complete_transfer(server, effects);
@@ -169,20 +169,49 @@ impl Leader {
             && server.membership.has_quorum(is_durable_on)
     }
 
+    /// The last proposal that is durable on the same servers as `first`, and so needs no count of its
+    /// own. A reconfiguration changes the quorum, and is committed alone.
+    fn end_of_run<'s>(&self, first: &'s Proposal, server: &'s Server) -> &'s Proposal {
+        let durable = self
+            .learners
+            .values()
+            .map(|it| it.acked)
+            .chain([server.log.durable]);
+        let upto = durable.filter(|it| *it >= first.zxid).min();
+        let uncommitted = server.log.window.after(server.log.committed);
+        uncommitted
+            .take_while(|it| Some(it.zxid) <= upto && it.ensemble.is_none())
+            .last()
+            .unwrap_or(first)
+    }
+
+    /// Commits everything up to `proposal`.
     fn commit(&mut self, proposal: &Proposal, server: &mut Server, effects: &mut Vec<Effect>) {
         let successor = proposal
             .ensemble
             .as_ref()
             .map(|ensemble| self.designated_leader(ensemble, proposal.zxid, server));
-        server.log.commit(proposal.zxid);
-        for (link, learner) in &self.learners {
-            if learner.receives_broadcasts() {
-                effects.push(Effect::Send {
-                    link: *link,
-                    message: commit_message(learner, proposal, successor),
-                });
+        for (&link, learner) in self
+            .learners
+            .iter()
+            .filter(|(_, it)| it.receives_broadcasts())
+        {
+            let message = |it| Effect::Send {
+                link,
+                message: commit_message(learner, it, successor),
+            };
+            // Observers need each transaction, and Apache's followers a commit for each.
+            if learner.observer || learner.kind == PeerKind::Apache {
+                let uncommitted = server.log.window.after(server.log.committed);
+                effects.extend(
+                    uncommitted
+                        .take_while(|it| it.zxid < proposal.zxid)
+                        .map(message),
+                );
             }
+            effects.push(message(proposal));
         }
+        server.log.commit(proposal.zxid);
         if self
             .previous_ensemble
             .as_ref()
