@@ -163,15 +163,17 @@ impl Server {
             .handle(self.now, wall, &self.state, event, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Append { zxid, record } => {
-                    assert!(
-                        zxid > self.written,
-                        "{zxid} appended behind {}",
-                        self.written
-                    );
-                    self.written = zxid;
-                    let decoded = txn::decode_record(&record).map(|(header, ..)| header.zxid);
-                    assert_eq!(decoded, Ok(zxid), "what is logged cannot be read");
+                Effect::Append(batch) => {
+                    for (zxid, record) in batch.records() {
+                        assert!(
+                            zxid > self.written,
+                            "{zxid} appended behind {}",
+                            self.written
+                        );
+                        self.written = zxid;
+                        let decoded = txn::decode_record(record).map(|(header, ..)| header.zxid);
+                        assert_eq!(decoded, Ok(zxid), "what is logged cannot be read");
+                    }
                 }
                 Effect::Client(ClientEffect::Connected { conn, response }) => {
                     self.clients.connected(conn, &response);

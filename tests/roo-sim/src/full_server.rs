@@ -32,7 +32,7 @@ use roo_state::rules::Rules;
 use roo_state::snapshot;
 use roo_state::state::{Change, State};
 use roo_state::watch::{WatchTable, WatcherId};
-use roo_zab::Proposal;
+
 use roo_zab::message::LinkId;
 
 use crate::clients::frames;
@@ -309,8 +309,9 @@ impl FullServer {
         let mut effects = std::mem::take(&mut self.effects);
         for event in events {
             self.replica
-                .handle(now, wall, &self.state, event, &mut effects);
+                .handle_in_batch(now, wall, &self.state, event, &mut effects);
         }
+        self.replica.end_batch(&self.state, &mut effects);
         self.effects = effects;
         self.settle(now, acts);
         if self.replica.lease() != lease {
@@ -365,13 +366,10 @@ impl FullServer {
 
     fn execute(&mut self, effect: Effect, acts: &mut Vec<Action>) {
         match effect {
-            Effect::Append { zxid, record } => acts.push(Action::Zab(roo_zab::Effect::Append {
-                proposal: Proposal {
-                    zxid,
-                    txn: record,
-                    ensemble: None,
-                },
-            })),
+            Effect::Append(batch) => {
+                acts.extend((batch.count() > 1).then_some(Action::Reached("batch of proposals")));
+                acts.push(Action::Zab(roo_zab::Effect::Append { batch }));
+            }
             Effect::RollLog => {}
             Effect::TakeSnapshot => acts.push(Action::Snapshot),
             Effect::Client(ClientEffect::Connected { conn, response }) => {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use roo_node::cleanup::PurgePolicy;
 use roo_node::config::{MemberConfig, NodeConfig};
 use roo_node::start::{Environment, Node, OnDamage, Startup, TreeSummary, open_dir};
-use roo_node::worker::{self, Batch, Completion, FatalError, Host, Step, StorageWorker};
+use roo_node::worker::{self, Completion, FatalError, Host, Step, StorageWorker, SyncGroup};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_replica::durable_log::{DurableLog, Generation, Publication};
@@ -108,7 +108,7 @@ impl StartupState {
 /// Something that keeps a lane busy.
 pub enum Work {
     /// Sync records on the storage thread.
-    Sync(Batch),
+    Sync(SyncGroup),
     Execute(Job),
     /// Read old records for a learner.
     Read(HistoryJob),

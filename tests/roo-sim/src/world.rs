@@ -530,7 +530,12 @@ impl World {
             txn,
             ensemble,
         };
-        self.give(server, Event::Propose { proposal });
+        self.give(
+            server,
+            Event::Propose {
+                batch: proposal.into(),
+            },
+        );
         Some(entry)
     }
 

@@ -147,8 +147,12 @@ impl LeaderTranslator {
             Message::Diff { upto } => (PacketKind::Diff, upto, None),
             Message::Trunc { to } => (PacketKind::Trunc, to, None),
             Message::Snap { zxid } => (PacketKind::Snap, zxid, None),
-            Message::Proposal(proposal) => {
-                (PacketKind::Proposal, proposal.zxid, Some(proposal.txn))
+            Message::Proposal(batch) => {
+                for proposal in batch.proposals() {
+                    self.order.on_proposal(&proposal);
+                    encode_packet(PacketKind::Proposal, proposal.zxid, Some(proposal.txn), out);
+                }
+                return Ok(());
             }
             Message::Commit { zxid } => (PacketKind::Commit, zxid, None),
             // An operator transfers the leadership. Apache's servers need an election for that,
@@ -234,12 +238,7 @@ impl Translator for LeaderTranslator {
                 self.order.queue_commit(message);
                 return self.send_commits(out);
             }
-            PeerMessage::Zab(message) => {
-                if let Message::Proposal(proposal) = &message {
-                    self.order.on_proposal(proposal);
-                }
-                return self.send_zab(message, out);
-            }
+            PeerMessage::Zab(message) => return self.send_zab(message, out),
             PeerMessage::Snapshot(SnapshotPart::Slice(bytes)) => out.extend_from_slice(&bytes),
             PeerMessage::Snapshot(SnapshotPart::End { .. }) => out.extend_from_slice(SIGNATURE),
             PeerMessage::ToLearner(ToLearner::SyncDone) => {

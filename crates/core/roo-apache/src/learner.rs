@@ -132,7 +132,7 @@ impl LearnerTranslator {
             }
             PacketKind::Proposal => {
                 self.unacknowledged.push_back(zxid);
-                Message::Proposal(self.translate_proposal(zxid, copy_data(data)?))
+                Message::Proposal(self.translate_proposal(zxid, copy_data(data)?).into())
             }
             PacketKind::Inform => Message::Inform(self.translate_proposal(zxid, copy_data(data)?)),
             PacketKind::Commit => Message::Commit { zxid },

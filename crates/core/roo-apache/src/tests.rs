@@ -91,7 +91,7 @@ fn record(zxid: Zxid, session: SessionId, cxid: i32) -> Bytes {
 }
 
 fn propose(zxid: Zxid) -> Message {
-    Message::Proposal(proposal_of(zxid, record(zxid, SessionId(7), 1)))
+    Message::Proposal(proposal_of(zxid, record(zxid, SessionId(7), 1)).into())
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_commit_waits_for_the_answer_to_an_earlier_sync() {
     ];
     for (zxid, (session, cxid)) in zxids.into_iter().zip(origins) {
         let proposal = proposal_of(zxid, record(zxid, session, cxid));
-        pair.keeps([Message::Proposal(proposal)]);
+        pair.keeps([Message::Proposal(proposal.into())]);
     }
     let commit = |zxid| PeerMessage::Zab(Message::Commit { zxid });
     pair.keeps([zxids[0], zxids[1]].map(|zxid| Message::Commit { zxid }));
@@ -333,7 +333,7 @@ fn a_refused_write_returns_the_read_index() {
     let refusal = proposal_of(own, record(own, request.session, request.cxid));
     pair.keeps([
         propose(other),
-        Message::Proposal(refusal),
+        Message::Proposal(refusal.into()),
         Message::Commit { zxid: other },
     ]);
     let commit = PeerMessage::Zab(Message::Commit { zxid: own });
@@ -352,7 +352,7 @@ fn a_refusal_answers_no_request_of_a_later_link() {
     later.tell_leader(ask());
     let zxid = Zxid::new(2, 1);
     let refusal = proposal_of(zxid, record(zxid, request.session, request.cxid));
-    later.keeps([Message::Proposal(refusal), Message::Commit { zxid }]);
+    later.keeps([Message::Proposal(refusal.into()), Message::Commit { zxid }]);
 }
 
 #[test]
@@ -371,4 +371,20 @@ fn each_side_accepts_only_the_other_sides_packets() {
     });
     let sent = pair.leader.send(transfer, &mut bytes);
     assert_eq!(sent, Err(TranslationError::Untranslatable));
+}
+
+#[test]
+fn a_batch_becomes_single_proposals() {
+    let (zxids, mut batch) = (
+        [Zxid::new(2, 1), Zxid::new(2, 2)],
+        roo_zab::batch::BatchBuilder::default(),
+    );
+    for zxid in zxids {
+        batch.push(zxid, None, |out| out.extend(record(zxid, SessionId(7), 1)));
+    }
+    let message = PeerMessage::Zab(Message::Proposal(batch.finish().unwrap()));
+    assert_eq!(
+        Pair::new().tell_learner(message),
+        zxids.map(|it| PeerMessage::Zab(propose(it)))
+    );
 }

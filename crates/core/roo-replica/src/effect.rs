@@ -4,7 +4,6 @@
 
 use alloc::vec::Vec;
 
-use bytes::Bytes;
 use roo_proto::acl::Id;
 use roo_proto::connect::ConnectResponse;
 use roo_proto::error_code::ErrorCode;
@@ -22,13 +21,8 @@ use crate::peer_message::PeerMessage;
 /// An action that the replica asks its caller to perform.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Append a record to the log. [`crate::event::Event::LogDurable`] follows.
-    Append {
-        /// The record's zxid, which is higher than all previous ones.
-        zxid: Zxid,
-        /// The encoded record.
-        record: Bytes,
-    },
+    /// Append records to the log, after all previous zxids. [`crate::event::Event::LogDurable`] follows.
+    Append(roo_zab::Batch),
     /// Start a new log file with the next record.
     RollLog,
     /// Write a snapshot of the applied state. [`crate::event::Event::SnapshotEnded`] follows.

@@ -1,10 +1,7 @@
 //! Turns writes into transactions and proposes them.
 
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 use roo_proto::acl::Id;
-use roo_proto::chunk_pool::ChunkPool;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ensemble::reconfig::{self, ReconfigContext};
 use roo_proto::error_code::ErrorCode;
@@ -16,7 +13,7 @@ use roo_state::expiry::{self, ExpiryRules};
 use roo_state::pending::Overlay;
 use roo_state::prepare::{self, PreparedTxn};
 use roo_state::state::State;
-use roo_zab::{Proposal, Zab};
+use roo_zab::Zab;
 
 use crate::effect::CloseReason;
 use crate::event::OrderedRequest;
@@ -39,10 +36,6 @@ pub(crate) struct Proposer {
     pub(crate) reaper: Reaper,
     /// The zxid of the last deletion of a container or TTL node.
     reaped: Zxid,
-    /// A buffer for encoding records.
-    record: Vec<u8>,
-    /// Memory for encoded records.
-    records: ChunkPool,
 }
 
 impl Proposer {
@@ -54,8 +47,6 @@ impl Proposer {
             committed: state.last_zxid(),
             reaper: Reaper::new(rules, now),
             reaped: Zxid::ZERO,
-            record: Vec::new(),
-            records: ChunkPool::new(),
         }
     }
 
@@ -157,7 +148,7 @@ impl Proposer {
     ) -> Option<TxnHeader> {
         let zxid = match &server.zab {
             None => next_standalone_zxid(self.proposed)?,
-            Some(zab) => zab.next_zxid()?,
+            Some(zab) => zab.zxid_after(server.batch.count())?,
         };
         Some(TxnHeader {
             client_id: session.0,
@@ -187,7 +178,10 @@ impl Proposer {
             };
         }
         let zab = server.zab.as_deref();
-        self.overlay.may_overflow = zab.is_none_or(Zab::has_only_rookeeper_learners);
+        // The most frequent write needs no sequence number.
+        if !matches!(request, Request::SetData { .. }) {
+            self.overlay.may_overflow = zab.is_none_or(Zab::has_only_rookeeper_learners);
+        }
         prepare::prepare(state, &mut self.overlay, rules, header, ids, body, request)
     }
 
@@ -230,11 +224,17 @@ impl Proposer {
     ) {
         let ensemble = ensemble_of(&prepared.txn);
         let PreparedTxn { txn, digest } = prepared;
-        // Reusing the buffer avoids reallocations.
-        self.record.clear();
-        txn::encode_record(&mut self.record, &header, &txn, digest);
-        let (zxid, record) = (header.zxid, self.records.copy(&self.record));
-        let before = core::mem::replace(&mut self.proposed, zxid);
+        let (zxid, is_alone) = (header.zxid, ensemble.is_some() || !server.is_batching);
+        let begins_epoch = zxid.epoch() > core::mem::replace(&mut self.proposed, zxid).epoch();
+        if is_alone || begins_epoch || !server.batch.has_room(txn.size_bound()) {
+            server.propose_batch();
+        }
+        if begins_epoch && server.zab.is_none() {
+            server.raise_epochs(zxid.epoch());
+        }
+        server.batch.push(zxid, ensemble, |out| {
+            txn::encode_record(out, &header, &txn, digest)
+        });
         server.in_flight.push_back(InFlight::Txn {
             header,
             txn,
@@ -242,20 +242,8 @@ impl Proposer {
             origin,
             request,
         });
-        if server.zab.is_some() {
-            let proposal = Proposal {
-                zxid,
-                txn: record,
-                ensemble,
-            };
-            server.zab_event(roo_zab::Event::Propose { proposal });
-        } else {
-            if zxid.epoch() > before.epoch() {
-                server.raise_epochs(zxid.epoch());
-            }
-            if server.append(zxid, record) {
-                server.take_snapshot();
-            }
+        if is_alone {
+            server.propose_batch();
         }
     }
 

@@ -24,7 +24,7 @@ use self::roles::{Ready, RoleState};
 use crate::config::Config;
 use crate::effect::{Effect, Role};
 use crate::event::Event;
-use crate::peer_message::ToLearner;
+use crate::peer_message::{ToLeader, ToLearner};
 use crate::proposer::Proposer;
 use crate::server::{InFlight, Server};
 use crate::sessions::Sessions;
@@ -274,6 +274,32 @@ impl Replica {
         event: Event,
         effects: &mut Vec<Effect>,
     ) {
+        self.handle_in_batch(now, wall, state, event, effects);
+        self.end_batch(state, effects);
+    }
+
+    /// Like [`Self::handle`], but consecutive requests are proposed together. The caller must call
+    /// [`Self::end_batch`] after the last event, before it commits.
+    #[inline]
+    pub fn handle_in_batch(
+        &mut self,
+        now: Time,
+        wall: WallTime,
+        state: &State,
+        event: Event,
+        effects: &mut Vec<Effect>,
+    ) {
+        let is_request = matches!(
+            event,
+            Event::Requested(_)
+                | Event::FromLearner {
+                    message: ToLeader::Request(_),
+                    ..
+                }
+        );
+        if !is_request {
+            self.end_batch(state, effects);
+        }
         core::mem::swap(&mut self.server.effects, effects);
         let passed_ms = now.millis_since(core::mem::replace(&mut self.server.now, now));
         self.server.wall = wall;
@@ -281,13 +307,32 @@ impl Replica {
         if passed_ms > 2 * self.pause_check_interval_ms() {
             self.on_process_pause(passed_ms);
         }
+        self.server.is_batching = is_request;
         self.dispatch(event, state);
+        if is_request {
+            self.execute_zab();
+        } else {
+            self.finish_event(state);
+        }
+        core::mem::swap(&mut self.server.effects, effects);
+    }
+
+    /// Proposes the transactions that [`Self::handle_in_batch`] has collected.
+    pub fn end_batch(&mut self, state: &State, effects: &mut Vec<Effect>) {
+        if core::mem::take(&mut self.server.is_batching) {
+            core::mem::swap(&mut self.server.effects, effects);
+            self.server.propose_batch();
+            self.finish_event(state);
+            core::mem::swap(&mut self.server.effects, effects);
+        }
+    }
+
+    fn finish_event(&mut self, state: &State) {
         self.execute_zab();
         self.compare_digests(state);
         self.server
             .rounds
             .confirm_thread_requests(state, &mut self.server.effects);
-        core::mem::swap(&mut self.server.effects, effects);
         if cfg!(debug_assertions) {
             self.check();
         }

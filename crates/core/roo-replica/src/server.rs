@@ -5,7 +5,8 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
+use roo_zab::batch::{Batch, BatchBuilder};
+
 use roo_proto::connect::ConnectResponse;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, WallTime, Zxid};
@@ -138,6 +139,12 @@ pub(crate) struct Server {
     /// up to its last proposal. `LearnerSync` only exists on a leader, `Sync` only on a learner,
     /// and `Forwarded` only on a learner or during an election.
     pub(crate) in_flight: VecDeque<InFlight>,
+    /// The last transactions in `in_flight`, which Zab and the log don't have yet.
+    ///
+    /// Invariant: empty whenever anything but a request is handled.
+    pub(crate) batch: BatchBuilder,
+    /// Whether the current event may leave its transactions in `batch`.
+    pub(crate) is_batching: bool,
     pub(crate) snapshotting: SnapshotSchedule,
     /// The rounds of linearizable reads, which wait for the leader's answers.
     pub(crate) rounds: Rounds,
@@ -170,6 +177,8 @@ impl Server {
             wall: WallTime(0),
             sessions: Sessions::new(config.tick_ms),
             in_flight: VecDeque::new(),
+            batch: BatchBuilder::default(),
+            is_batching: false,
             snapshotting,
             rounds: Rounds::new(),
             digests: Digests::default(),
@@ -186,16 +195,35 @@ impl Server {
 
     /// Passes an event to Zab. [`crate::Replica`] executes the resulting effects later.
     pub(crate) fn zab_event(&mut self, event: roo_zab::Event) {
+        self.propose_batch();
         if let Some(zab) = &mut self.zab {
             zab.handle(self.now, event, &mut self.zab_effects);
         }
     }
 
-    /// Sends a record to the log. Returns whether a snapshot is due.
-    pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes) -> bool {
+    /// Passes the collected transactions to Zab or, without an ensemble, to the log.
+    #[inline]
+    pub(crate) fn propose_batch(&mut self) {
+        let Some(batch) = self.batch.finish() else {
+            return;
+        };
+        if let Some(zab) = &mut self.zab {
+            zab.handle(
+                self.now,
+                roo_zab::Event::Propose { batch },
+                &mut self.zab_effects,
+            );
+        } else if self.append(batch) {
+            self.take_snapshot();
+        }
+    }
+
+    /// Sends records to the log. Returns whether a snapshot is due.
+    pub(crate) fn append(&mut self, batch: Batch) -> bool {
         // An interval without a snapshot begins no log, so that the newest few logs reach back to one.
-        let is_due = self.snapshotting.on_append(record.len()) && self.snapshotting.is_worthwhile();
-        self.effects.push(Effect::Append { zxid, record });
+        let is_due = self.snapshotting.on_append(batch.count(), batch.bytes())
+            && self.snapshotting.is_worthwhile();
+        self.effects.push(Effect::Append(batch));
         if is_due {
             self.effects.push(Effect::RollLog);
         }

@@ -97,10 +97,10 @@ impl SnapshotSchedule {
         if n == 0 { 0 } else { self.random % n }
     }
 
-    /// Counts a record. Returns true if it ends an interval, so that a snapshot may be due.
-    pub(crate) fn on_append(&mut self, bytes: usize) -> bool {
+    /// Counts records. Returns true if they end an interval, so that a snapshot may be due.
+    pub(crate) fn on_append(&mut self, count: usize, bytes: usize) -> bool {
         self.has_new_log = true;
-        self.count += 1;
+        self.count += count as u64;
         self.bytes += bytes as u64;
         let due =
             self.count > self.count_due || (self.bytes_limit > 0 && self.bytes > self.bytes_due);
@@ -185,7 +185,7 @@ mod tests {
     fn a_snapshot_is_due_between_half_and_the_whole_count() {
         let mut snapshotting = SnapshotSchedule::new(100, 0, 7);
         for _ in 0..50 {
-            let appended = (1..).find(|_| snapshotting.on_append(10)).unwrap();
+            let appended = (1..).find(|_| snapshotting.on_append(1, 10)).unwrap();
             assert!((50..=101).contains(&appended), "{appended}");
         }
     }
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn bytes_count_too() {
         let mut snapshotting = SnapshotSchedule::new(u64::MAX, 1_000, 7);
-        let appended = (1..).find(|_| snapshotting.on_append(100)).unwrap();
+        let appended = (1..).find(|_| snapshotting.on_append(1, 100)).unwrap();
         assert!((5..=11).contains(&appended), "{appended}");
     }
 
@@ -205,7 +205,7 @@ mod tests {
     }
 
     fn records_until_snapshot(schedule: &mut SnapshotSchedule) -> usize {
-        let starts = |_: &usize| schedule.on_append(1) && schedule.is_worthwhile();
+        let starts = |_: &usize| schedule.on_append(1, 1) && schedule.is_worthwhile();
         let records = (1..20_000).find(starts).unwrap();
         assert!(schedule.try_start());
         records
@@ -218,7 +218,7 @@ mod tests {
             schedule.set_replayed(10_000, 10_000, 1);
             // A catch-up.
             for _ in 0..300 {
-                schedule.on_append(1);
+                schedule.on_append(1, 1);
             }
             if is_installed {
                 schedule.on_installed();
@@ -245,7 +245,7 @@ mod tests {
             let mut schedule = of_a_large_tree();
             schedule.set_replayed(5, 5, logs);
             assert_eq!(schedule.has_too_many_logs(), logs >= 3);
-            schedule.on_append(1);
+            schedule.on_append(1, 1);
             assert_eq!(schedule.has_too_many_logs(), logs >= 2);
             assert!(schedule.try_start());
             assert!(!schedule.has_too_many_logs());
@@ -271,7 +271,7 @@ mod tests {
             let mut schedule = SnapshotSchedule::new(100, 1_000_000, 7);
             schedule.set_snapshot_bytes(snapshot_bytes);
             let mut takes = || {
-                let is_due = schedule.on_append(record_bytes) && schedule.is_worthwhile();
+                let is_due = schedule.on_append(1, record_bytes) && schedule.is_worthwhile();
                 is_due && schedule.try_start() && !schedule.on_ended(true)
             };
             (0..100_000).filter(|_| takes()).count()

@@ -426,7 +426,7 @@ impl Server {
     fn carry_out(&mut self, effects: Vec<Effect>, snapshots: &mut Vec<LinkId>) {
         for effect in effects {
             match effect {
-                Effect::Append { zxid, .. } => self.handle(Event::LogDurable { upto: zxid }),
+                Effect::Append(batch) => self.handle(Event::LogDurable { upto: batch.last() }),
                 Effect::Send { message, .. } => self.sent.push(message),
                 Effect::Client(ClientEffect::Connected { conn, response }) => {
                     self.clients.connected(conn, &response);
@@ -477,7 +477,9 @@ impl Server {
         txn: &Txn,
         digest: Option<TxnDigest>,
     ) -> Zxid {
-        self.receive(Message::Proposal(proposal(counter, cxid, txn, digest)));
+        self.receive(Message::Proposal(
+            proposal(counter, cxid, txn, digest).into(),
+        ));
         Zxid::new(1, counter)
     }
 

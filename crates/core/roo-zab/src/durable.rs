@@ -13,12 +13,13 @@ use roo_proto::ids::Zxid;
 use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Cause, Position, Recovering, snapshot_may_lose_records};
 
+use crate::batch::Batch;
 use crate::config::{Config, RecoveredState};
 use crate::effect::{Effect, FileEffect};
 use crate::event::EpochKind;
 use crate::history::Window;
 use crate::injected_bugs::{Bug, InjectedBugs};
-use crate::message::{LinkId, Message, Proposal};
+use crate::message::{LinkId, Message};
 
 /// The backlog of unsynced records is measured in chunks of this many bytes.
 const CHUNK_BYTES: usize = 2 << 20;
@@ -192,20 +193,20 @@ impl Log {
         self.truncating.is_some() || self.installing.is_some()
     }
 
-    pub(crate) fn append(&mut self, proposal: Proposal, effects: &mut Vec<Effect>) {
+    pub(crate) fn append(&mut self, batch: Batch, effects: &mut Vec<Effect>) {
         assert!(
-            proposal.zxid > self.last(),
+            batch.first() > self.last(),
             "append {} behind {}",
-            proposal.zxid,
+            batch.first(),
             self.last()
         );
-        self.partial_chunk_bytes += proposal.txn.len();
+        self.partial_chunk_bytes += batch.bytes();
         while self.partial_chunk_bytes >= CHUNK_BYTES {
             self.partial_chunk_bytes -= CHUNK_BYTES;
-            self.unsynced_chunk_ends.push_back(proposal.zxid);
+            self.unsynced_chunk_ends.push_back(batch.last());
         }
-        self.window.push(proposal.clone());
-        effects.push(Effect::Append { proposal });
+        batch.proposals().for_each(|it| self.window.push(it));
+        effects.push(Effect::Append { batch });
     }
 
     /// Whether the backlog of unsynced records is too large. If so, a leader waits for its own

@@ -8,6 +8,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Recovering, WitnessedZxids};
 
+use crate::batch::Batch;
 use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, Proposal};
 
@@ -137,10 +138,10 @@ pub enum Effect {
     Link(LinkEffect),
     /// Send a packet.
     Send { link: LinkId, message: Message },
-    /// Append a record to the log. [`crate::Event::LogDurable`] follows.
+    /// Append records to the log. [`crate::Event::LogDurable`] follows.
     Append {
-        /// The record. Its zxid is higher than all previous ones.
-        proposal: Proposal,
+        /// Its zxids are higher than all previous ones.
+        batch: Batch,
     },
     /// Change a file, in order with the records of the log.
     File(FileEffect),

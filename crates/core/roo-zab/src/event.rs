@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Zxid};
 
+use crate::batch::Batch;
 use crate::forced_recovery::Order;
 use crate::message::{LinkId, Message, Notification, Proposal};
 
@@ -68,8 +69,8 @@ pub enum Event {
     /// not for Zab. The transport's keep-alives must not cause this event, because they continue
     /// while the peer hangs.
     Receiving { link: LinkId },
-    /// The leader's replica proposes a transaction, with the zxid from [`crate::Zab::next_zxid`].
-    Propose { proposal: Proposal },
+    /// The leader's replica proposes transactions, beginning with the zxid from [`crate::Zab::next_zxid`].
+    Propose { batch: Batch },
     /// The leader's replica needs confirmation that this server still leads.
     ConfirmLeadership,
     /// The leader should begin a round of pings before its next heartbeat.

@@ -254,8 +254,8 @@ impl Leader {
                 server.log.continue_with(lineage, effects);
                 NextRole::Stay
             }
-            (Message::Proposal(record), LearnerStep::Fetching) => {
-                self.on_fetched(link, record, server, effects)
+            (Message::Proposal(batch), LearnerStep::Fetching) => {
+                self.on_fetched(link, batch, server, effects)
             }
             (Message::AckEpoch { .. }, LearnerStep::Fetching) => {
                 self.on_fetch_end(link, server, effects)

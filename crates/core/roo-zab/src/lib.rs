@@ -14,6 +14,7 @@
 //! - `connectivity`: which candidates can be reached
 //! - `sync_time`: how long disk syncs take, and so how long an election would take
 //! - `history`: how to bring a learner up to date
+//! - [`batch`][]: the unit in which transactions are proposed, sent and logged
 //! - `quorum`: the definition of a quorum
 //! - `reconfig_view`: what a leader checks before it proposes another ensemble
 //! - [`forced_recovery`][]: how servers continue after an operator has accepted a loss
@@ -27,6 +28,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+pub mod batch;
 pub mod config;
 mod connectivity;
 mod durable;
@@ -48,6 +50,7 @@ mod sync_time;
 pub mod trace;
 pub mod zab;
 
+pub use batch::Batch;
 pub use config::{Config, ConfiguredEnsemble, RecoveredState};
 pub use effect::{Effect, Role};
 pub use event::Event;

@@ -1,6 +1,8 @@
 //! The messages between servers: election notifications, and the packets of Zab 1.0 on the link
 //! between a learner and its leader. The transport defines their encoding.
 
+use crate::batch::Batch;
+
 use alloc::sync::Arc;
 
 use bytes::Bytes;
@@ -180,8 +182,8 @@ pub enum Message {
     },
     /// Leader: a snapshot of the state at `zxid` follows, outside these packets.
     Snap { zxid: Zxid },
-    /// Leader: a transaction that the follower must log and acknowledge.
-    Proposal(Proposal),
+    /// Leader: transactions that the follower must log and acknowledge.
+    Proposal(Batch),
     /// Learner: all records up to `zxid` are durable. `epoch << 32` acknowledges NEWLEADER.
     Ack {
         /// Covers all earlier records too.

@@ -8,13 +8,14 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
+use crate::batch::Batch;
 use crate::config::Config;
 use crate::connectivity::Connectivity;
 use crate::durable::Log;
 use crate::effect::{Effect, FileEffect, Role};
 use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::membership::Membership;
-use crate::message::{LinkId, Proposal, RecoveryStatus, Vote};
+use crate::message::{LinkId, RecoveryStatus, Vote};
 use crate::sync_time::SyncTime;
 
 /// The highest epoch that a leader may start. Zxids and epoch files use signed numbers.
@@ -240,12 +241,12 @@ impl Server {
         }
     }
 
-    /// Appends a proposal. An ensemble in it is written to its own file before the record can be
+    /// Appends a batch. An ensemble in it is written to its own file before the record can be
     /// durable.
-    pub(crate) fn append(&mut self, proposal: Proposal, effects: &mut Vec<Effect>) {
-        if let Some(ensemble) = &proposal.ensemble {
+    pub(crate) fn append(&mut self, batch: Batch, effects: &mut Vec<Effect>) {
+        if let Some(ensemble) = batch.ensemble() {
             self.membership.propose(ensemble, effects);
         }
-        self.log.append(proposal, effects);
+        self.log.append(batch, effects);
     }
 }

@@ -145,7 +145,14 @@ impl Trace {
         }
         self.record_writes(before, disk);
         for effect in effects {
-            if let Some(action) = action_of(effect, zab, disk) {
+            if let Effect::Append { batch } = effect
+                && zab.state() == PeerState::Leading
+                && zab.status().phase != Phase::AwaitAckEpochQuorum
+            {
+                batch
+                    .records()
+                    .for_each(|(zxid, _)| self.push(Action::Propose(zxid)));
+            } else if let Some(action) = action_of(effect, zab, disk) {
                 self.push(action);
             }
         }
@@ -202,7 +209,6 @@ impl Trace {
 #[allow(clippy::wildcard_enum_match_arm)] // The specification doesn't have the other effects.
 fn action_of(effect: &Effect, zab: &Zab, disk: DurableState) -> Option<Action> {
     let leads = zab.state() == PeerState::Leading;
-    let is_fetching = zab.status().phase == Phase::AwaitAckEpochQuorum;
     Some(match effect {
         Effect::File(FileEffect::PersistEpoch {
             which: EpochKind::Current,
@@ -211,7 +217,6 @@ fn action_of(effect: &Effect, zab: &Zab, disk: DurableState) -> Option<Action> {
         Effect::File(FileEffect::BeginRecovery(_)) => {
             Action::Recover(disk, disk.recovering?.highest_known_position)
         }
-        Effect::Append { proposal } if leads && !is_fetching => Action::Propose(proposal.zxid),
         Effect::Deliver { proposal } => Action::Deliver(proposal.zxid),
         Effect::RoleChanged {
             role: Role::Leading { epoch } | Role::Learning { epoch, .. },

@@ -227,14 +227,14 @@ impl Zab {
             Event::LinkClosed { link } => return self.on_closed(link, effects),
             Event::Received { link, message } => return self.on_received(link, message, effects),
             Event::Receiving { link } => self.on_receiving(link, effects),
-            Event::Propose { proposal } => {
+            Event::Propose { batch } => {
                 let RoleState::Leading(leader) = &mut self.role_state else {
                     panic!(
                         "a proposal {} to a server that does not lead",
-                        proposal.zxid
+                        batch.first()
                     );
                 };
-                leader.on_propose(proposal, &mut self.server, effects);
+                leader.on_propose(batch, &mut self.server, effects);
             }
             Event::ConfirmLeadership | Event::PingNow | Event::TransferLeadership { .. } => {
                 self.on_leader_request(&event, effects);

@@ -127,8 +127,8 @@ pub type Messages = Vec<(LinkId, Vec<PeerMessage>)>;
 pub fn can_hold(messages: &[PeerMessage]) -> bool {
     let mut first = None;
     messages.iter().all(|message| match (message, first) {
-        (PeerMessage::Zab(Message::Proposal(proposal)), _) => {
-            first.get_or_insert(proposal.zxid);
+        (PeerMessage::Zab(Message::Proposal(batch)), _) => {
+            first.get_or_insert(batch.first());
             true
         }
         (_, None) => true,
@@ -248,11 +248,14 @@ mod tests {
 
     #[test]
     fn only_commits_of_earlier_proposals_overtake() {
-        let proposal = PeerMessage::Zab(Message::Proposal(Proposal {
-            zxid: Zxid(5),
-            txn: Bytes::new(),
-            ensemble: None,
-        }));
+        let proposal = PeerMessage::Zab(Message::Proposal(
+            Proposal {
+                zxid: Zxid(5),
+                txn: Bytes::new(),
+                ensemble: None,
+            }
+            .into(),
+        ));
         let commit = |zxid| PeerMessage::Zab(Message::Commit { zxid: Zxid(zxid) });
         let other = PeerMessage::ToLearner(ToLearner::SyncDone);
         assert!(can_hold(&[other.clone(), proposal.clone(), commit(4)]));

@@ -84,9 +84,6 @@ impl<S> Outbox<S> {
     }
 
     fn last_record(&self) -> Option<Zxid> {
-        self.jobs.iter().rev().find_map(|job| match job {
-            Job::Append { zxid, .. } => Some(*zxid),
-            _ => None,
-        })
+        Some(self.jobs.iter().rev().find_map(Job::batch)?.last())
     }
 }

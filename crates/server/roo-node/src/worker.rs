@@ -10,7 +10,6 @@ mod replacement;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{Time, WallTime, Zxid};
 use roo_proto::lineage::{Ancestry, Lineage};
@@ -34,10 +33,9 @@ pub use crate::error::{BoxedError, FatalError};
 /// A change to the server's files. `S` is the [`Host::SnapshotSource`].
 #[derive(Debug)]
 pub enum Job<S> {
-    /// Append a record to the log.
+    /// Append records to the log.
     Append {
-        zxid: Zxid,
-        record: Bytes,
+        batch: roo_zab::Batch,
         /// When the job was created, for the caller's metrics.
         queued: Time,
     },
@@ -52,6 +50,16 @@ pub enum Job<S> {
 }
 
 impl<S> Job<S> {
+    /// The records that this job appends, if any.
+    #[must_use]
+    pub const fn batch(&self) -> Option<&roo_zab::Batch> {
+        if let Self::Append { batch, .. } = self {
+            Some(batch)
+        } else {
+            None
+        }
+    }
+
     /// Whether this job needs no sync of its own.
     #[must_use]
     pub const fn can_share_sync(&self) -> bool {
@@ -69,7 +77,7 @@ impl<S> Job<S> {
 
 /// Records that share a sync.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Batch {
+pub struct SyncGroup {
     /// The zxid of the last record.
     pub last: Zxid,
     pub records: usize,
@@ -83,7 +91,7 @@ pub enum Step<S> {
     /// Nothing: no jobs are left.
     Idle,
     /// Call [`StorageWorker::sync`].
-    Sync(Batch),
+    Sync(SyncGroup),
     /// Pass this job to [`StorageWorker::execute`].
     Execute(Job<S>),
 }
@@ -180,7 +188,7 @@ pub struct StorageWorker {
     /// The result of [`NodeConfig::keeps_log`]. If false, records count as durable without being written.
     keeps_log: bool,
     /// The records that were appended, and aren't durable yet.
-    unsynced: Batch,
+    unsynced: SyncGroup,
     /// The commit mark and the zxids seen on other servers. They wait here until the sync of `unsynced`
     /// has ended, because the mark must not cover records that a crash could lose.
     progress: Option<(Zxid, WitnessedZxids)>,
@@ -203,7 +211,7 @@ impl StorageWorker {
             cluster_id: Arc::clone(cluster_id),
             store,
             keeps_log: config.keeps_log(),
-            unsynced: Batch::default(),
+            unsynced: SyncGroup::default(),
             progress: None,
             expected_snapshot: Default::default(),
         }
@@ -233,7 +241,19 @@ impl StorageWorker {
         while self.has_room_in_batch()
             && let Some(job) = jobs.pop_front_if(joins_batch)
         {
-            self.execute(job, host)?;
+            if let Job::Append { ref batch, queued } = job
+                && batch.count() > 1
+                && self.unsynced.records + batch.count() > self.config.max_batch_records
+            {
+                // Only some of its records may share this sync.
+                jobs.extend(batch.proposals().map(|it| Job::Append {
+                    batch: it.into(),
+                    queued,
+                }));
+                jobs.rotate_right(batch.count());
+            } else {
+                self.execute(job, host)?;
+            }
         }
         if self.unsynced.records == 0 {
             self.record_progress()?;
@@ -303,13 +323,15 @@ impl StorageWorker {
         host: &mut H,
     ) -> Result<Option<Completion>, FatalError> {
         match job {
-            Job::Append { zxid, record, .. } => {
+            Job::Append { batch, .. } => {
                 if self.keeps_log {
-                    self.store.append(zxid, &record);
+                    batch
+                        .records()
+                        .for_each(|(zxid, record)| self.store.append(zxid, record));
                 }
-                self.unsynced.last = zxid;
-                self.unsynced.records += 1;
-                self.unsynced.bytes += record.len();
+                self.unsynced.last = batch.last();
+                self.unsynced.records += batch.count();
+                self.unsynced.bytes += batch.bytes();
                 Ok(None)
             }
             Job::Roll => Ok(self.store.roll_for_snapshot().map(|()| None)?),

@@ -266,7 +266,7 @@ impl World {
             Effect::Send { link, message } => {
                 self.queue_message(server, link, PeerMessage::Zab(message))
             }
-            Effect::Append { proposal } => self.append(server, proposal),
+            Effect::Append { batch } => self.append(server, batch),
             Effect::File(effect) => self.queue_file_effect(server, effect),
             Effect::ReadHistory(job) => {
                 self.counts.histories_read += 1;
@@ -351,7 +351,17 @@ impl World {
         (at < self.servers.len()).then_some(at)
     }
 
-    pub(super) fn append(&mut self, server: usize, proposal: Proposal) {
+    fn append(&mut self, server: usize, batch: roo_zab::Batch) {
+        batch
+            .proposals()
+            .for_each(|it| self.note_record(server, it));
+        let process = &mut self.servers[server];
+        process.storage.unwritten_bytes += batch.bytes();
+        let queued = process.clock.time(self.now);
+        process.outbox.jobs.push(Job::Append { batch, queued });
+    }
+
+    fn note_record(&mut self, server: usize, proposal: Proposal) {
         let entry = storage::entry_of(&proposal.txn);
         let process = &mut self.servers[server];
         let is_leading = matches!(process.role, Role::Leading { .. });
@@ -374,12 +384,6 @@ impl World {
         }
         let process = &mut self.servers[server];
         process.log.push(entry);
-        process.storage.unwritten_bytes += proposal.txn.len();
-        process.outbox.jobs.push(Job::Append {
-            zxid: proposal.zxid,
-            record: proposal.txn,
-            queued: process.clock.time(self.now),
-        });
         let (id, epoch) = (process.id, process.epoch());
         if let Some(epoch) = epoch {
             self.observe(&Fact::Logged {

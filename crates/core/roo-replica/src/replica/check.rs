@@ -13,6 +13,10 @@ impl Replica {
     pub(super) fn check(&self) {
         let server = &self.server;
         assert!(server.zab_effects.is_empty(), "unexecuted Zab effects");
+        assert!(
+            !server.is_batching && server.batch.count() == 0,
+            "unfinished batch"
+        );
         if server.zab.is_none() {
             assert!(self.ready.is_empty(), "commit work without Zab");
             assert!(self.snapshots.is_empty(), "snapshot transfer without Zab");

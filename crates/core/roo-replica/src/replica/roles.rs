@@ -107,8 +107,8 @@ impl Replica {
 
     fn on_zab_effect(&mut self, effect: roo_zab::Effect) {
         match effect {
-            roo_zab::Effect::Append { proposal } => {
-                let is_due = self.server.append(proposal.zxid, proposal.txn);
+            roo_zab::Effect::Append { batch } => {
+                let is_due = self.server.append(batch);
                 // Without a leader, the state may contain changes that will never be committed.
                 if is_due && self.role().is_serving() {
                     self.server.take_snapshot();

@@ -43,7 +43,7 @@ fn the_backlog_shrinks_even_if_more_arrives_than_is_applied_between_pauses() {
         for counter in last + 1..=last + 10 {
             let proposal = proposal(counter, 0, &refusal(), None);
             let zxid = proposal.zxid;
-            for message in [Message::Proposal(proposal), Message::Commit { zxid }] {
+            for message in [Message::Proposal(proposal.into()), Message::Commit { zxid }] {
                 let event = Event::Zab(roo_zab::Event::Received { link, message });
                 let (now, state) = (learner.now, &learner.state);
                 (learner.replica).handle(now, WallTime(1_000), state, event, &mut effects);

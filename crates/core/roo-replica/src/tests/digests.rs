@@ -183,10 +183,10 @@ fn a_leader_compares_the_digest_that_it_had_at_the_named_zxid() {
     let zxid = Zxid::new(1, 2);
     assert_eq!(leader.take_requests().last(), Some(&zxid));
     let digests = leader.take(|message| {
-        let PeerMessage::Zab(Message::Proposal(proposal)) = message else {
+        let PeerMessage::Zab(Message::Proposal(batch)) = message else {
             return None;
         };
-        txn::decode_record(&proposal.txn).unwrap().2
+        txn::decode_record(batch.records().last()?.1).unwrap().2
     });
     leader.ack(3);
     leader.hear_digest(TWO, zxid, digests[1].tree_digest.cast_unsigned());

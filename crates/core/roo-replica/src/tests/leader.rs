@@ -297,3 +297,49 @@ fn commits_are_applied_even_after_a_read_that_is_never_served() {
     assert_eq!(leader.state.last_zxid(), Zxid::new(1, 2));
     assert!(leader.state.tree.find("/a").is_some());
 }
+
+#[test]
+fn requests_in_a_row_are_one_batch_but_a_reconfiguration_is_alone() {
+    let mut config = config();
+    config.prepare.reconfig_enabled = true;
+    let (mut leader, session) = with_client(config);
+    let mut effects = Vec::new();
+    for xid in 1..=5 {
+        let (op, body) = if xid == 3 {
+            (op_code::RECONFIG, leave("1"))
+        } else {
+            (op_code::DELETE, delete())
+        };
+        let request = OrderedRequest {
+            conn: CONN,
+            session,
+            xid,
+            op,
+            body: body.into(),
+            ids: [acl::Id::new("super", "")].into(),
+            arrived: Time(10),
+        };
+        leader.replica.handle_in_batch(
+            leader.now,
+            WallTime(1_000),
+            &leader.state,
+            Event::Requested(request),
+            &mut effects,
+        );
+    }
+    leader.replica.end_batch(&leader.state, &mut effects);
+    let logged = effects.iter().filter_map(|it| {
+        if let Effect::Append(batch) = it {
+            Some(batch.count())
+        } else {
+            None
+        }
+    });
+    assert_eq!(Vec::from_iter(logged), [2, 1, 2]);
+    leader.execute(effects);
+    // An acknowledgement may end within a batch.
+    for counter in [2, 6] {
+        leader.ack(counter);
+        assert_eq!(leader.state.last_zxid().counter(), counter);
+    }
+}

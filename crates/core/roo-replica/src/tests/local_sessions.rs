@@ -71,8 +71,8 @@ fn an_ended_session_is_not_taken_for_a_local_one() {
     // This request was in transit when the session ended.
     let late = asks(3, op_code::DELETE, delete());
     let mut records = leader.sent.iter().filter_map(|message| {
-        if let PeerMessage::Zab(Message::Proposal(proposal)) = message {
-            Some(proposal)
+        if let PeerMessage::Zab(Message::Proposal(batch)) = message {
+            batch.proposals().last()
         } else {
             None
         }

@@ -12,6 +12,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::WitnessedZxids;
 
 use super::{Leader, LeaderStage, LearnerLink};
+use crate::batch::Batch;
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
 use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::quorum::is_quorum;
@@ -30,33 +31,33 @@ impl Leader {
         (last.counter() < server.config.last_counter).then(|| last.next())
     }
 
-    /// Logs a proposal and sends it to the followers.
+    /// Logs a batch and sends it to the followers.
     pub(crate) fn on_propose(
         &mut self,
-        proposal: Proposal,
+        batch: Batch,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) {
         let expected = self.next_zxid(server);
-        assert_eq!(Some(proposal.zxid), expected, "the zxid of a proposal");
-        if proposal.ensemble.is_some() {
+        assert_eq!(Some(batch.first()), expected, "the zxid of a proposal");
+        if batch.ensemble().is_some() {
             assert!(
                 server.membership.proposed.is_none(),
                 "a reconfiguration while another is under way"
             );
             self.drop_learners_with_old_ensemble(server, effects);
         }
-        server.append(proposal.clone(), effects);
+        server.append(batch.clone(), effects);
         for (link, learner) in &mut self.learners {
             if learner.observer || !learner.receives_broadcasts() {
                 continue;
             }
             if learner.is_synced() && learner.oldest_unacked.is_none() {
-                learner.oldest_unacked = Some((proposal.zxid, server.now));
+                learner.oldest_unacked = Some((batch.first(), server.now));
             }
             effects.push(Effect::Send {
                 link: *link,
-                message: Message::Proposal(proposal.clone()),
+                message: Message::Proposal(batch.clone()),
             });
         }
     }
@@ -201,7 +202,7 @@ impl Leader {
                 message: commit_message(learner, it, successor),
             };
             // Observers need each transaction, and Apache's followers a commit for each.
-            if learner.observer || learner.kind == PeerKind::Apache {
+            if learner.observer || learner.kind() == PeerKind::Apache {
                 let uncommitted = server.log.window.after(server.log.committed);
                 effects.extend(
                     uncommitted

@@ -9,10 +9,11 @@
 use alloc::vec::Vec;
 
 use super::{Leader, LearnerLink, LearnerStep};
+use crate::batch::Batch;
 use crate::effect::{CloseReason, Effect};
 use crate::history::follows;
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, PeerKind, Proposal, RecoveryStatus};
+use crate::message::{LinkId, Message, PeerKind, RecoveryStatus};
 use crate::server::{NextRole, Server};
 
 impl LearnerLink {
@@ -62,15 +63,16 @@ impl Leader {
     pub(super) fn on_fetched(
         &mut self,
         link: LinkId,
-        record: Proposal,
+        batch: Batch,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        let is_next = follows(server.log.last(), record.zxid) && record.zxid.epoch() < self.epoch;
-        if !is_next || record.ensemble.is_some() {
+        let is_next =
+            follows(server.log.last(), batch.first()) && batch.first().epoch() < self.epoch;
+        if !is_next || batch.ensemble().is_some() {
             return self.drop_learner(link, CloseReason::LearnerAhead, server, effects);
         }
-        server.append(record, effects);
+        server.append(batch, effects);
         NextRole::Stay
     }
 

@@ -352,7 +352,7 @@ impl Leader {
             } else if !learner.observer {
                 effects.push(Effect::Send {
                     link,
-                    message: Message::Proposal(proposal.clone()),
+                    message: Message::Proposal(proposal.clone().into()),
                 });
             }
         }
@@ -444,7 +444,7 @@ impl Leader {
 
 fn send_committed(link: LinkId, proposal: Proposal, effects: &mut Vec<Effect>) {
     let zxid = proposal.zxid;
-    for message in [Message::Proposal(proposal), Message::Commit { zxid }] {
+    for message in [Message::Proposal(proposal.into()), Message::Commit { zxid }] {
         effects.push(Effect::Send { link, message });
     }
 }

@@ -186,7 +186,7 @@ impl Learner {
         }
         server.log.send_lineage(link, effects);
         for record in window.after(after) {
-            let message = Message::Proposal(record.clone());
+            let message = Message::Proposal(record.clone().into());
             effects.push(Effect::Send { link, message });
         }
         self.send_ack_epoch(Some(server.log.current_epoch), server, effects);

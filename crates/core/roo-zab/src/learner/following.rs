@@ -19,19 +19,19 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         match message {
-            Message::Proposal(proposal) => self.on_proposal(proposal, server, effects),
+            Message::Proposal(batch) => self.on_proposal(batch, server, effects),
             Message::Commit { zxid } => self.on_commit(zxid, self.leader, server, effects),
             Message::CommitAndActivate { zxid, leader } => {
                 self.on_commit(zxid, leader, server, effects)
             }
             Message::Inform(proposal) => {
                 let zxid = proposal.zxid;
-                self.on_proposal(proposal, server, effects)
+                self.on_proposal(proposal.into(), server, effects)
                     .then(|| self.on_commit(zxid, self.leader, server, effects))
             }
             Message::InformAndActivate { proposal, leader } => {
                 let zxid = proposal.zxid;
-                self.on_proposal(proposal, server, effects)
+                self.on_proposal(proposal.into(), server, effects)
                     .then(|| self.on_commit(zxid, leader, server, effects))
             }
             Message::Ping {

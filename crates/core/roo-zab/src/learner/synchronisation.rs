@@ -12,11 +12,12 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 
 use super::{Learner, LearnerStage};
+use crate::batch::Batch;
 use crate::effect::{CloseReason, Effect, Role};
 use crate::event::EpochKind;
 use crate::history::follows;
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, PeerKind, Proposal};
+use crate::message::{LinkId, Message, PeerKind};
 use crate::server::{NextRole, Server};
 
 impl Learner {
@@ -234,10 +235,10 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         match message {
-            Message::Proposal(proposal) => self.on_proposal(proposal, server, effects),
+            Message::Proposal(batch) => self.on_proposal(batch, server, effects),
             Message::Inform(proposal) => {
                 let zxid = proposal.zxid;
-                self.on_proposal(proposal, server, effects)
+                self.on_proposal(proposal.into(), server, effects)
                     .then(|| self.record_commit(zxid, server, effects))
             }
             Message::Commit { zxid } => self.record_commit(zxid, server, effects),
@@ -246,7 +247,7 @@ impl Learner {
             }
             Message::InformAndActivate { proposal, leader } => {
                 let zxid = proposal.zxid;
-                self.on_proposal(proposal, server, effects)
+                self.on_proposal(proposal.into(), server, effects)
                     .then(|| self.record_activation(zxid, leader, server, effects))
             }
             Message::NewLeader { epoch, ensemble } if self.stage == LearnerStage::Syncing => {
@@ -296,34 +297,34 @@ impl Learner {
     /// Appends a proposal unless there is a gap before it.
     pub(super) fn on_proposal(
         &mut self,
-        proposal: Proposal,
+        batch: Batch,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         let last = self.last(server);
-        if proposal.zxid <= last {
+        if batch.last() <= last {
             // A duplicate.
             return NextRole::Stay;
         }
-        let ensemble = proposal.ensemble.as_ref();
+        let ensemble = batch.ensemble();
         let has_plausible_version =
             |ensemble: &Arc<Ensemble>| self.is_plausible_zxid(Zxid(ensemble.version));
-        if !self.is_plausible_zxid(proposal.zxid) || !ensemble.is_none_or(has_plausible_version) {
+        if !self.is_plausible_zxid(batch.first()) || !ensemble.is_none_or(has_plausible_version) {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
         let ignores_gaps = server.injected_bugs.has(Bug::Zk4925);
         // Acknowledgements are cumulative, so the next one would cover the missing records, too.
-        if !follows(last, proposal.zxid) && !ignores_gaps {
+        if !(follows(last, batch.first()) || (ignores_gaps && batch.first() > last)) {
             return self.leave(CloseReason::Gap, effects);
         }
         if server.injected_bugs.has(Bug::Zk3911) && self.stage != LearnerStage::Following {
-            self.unlogged.push(proposal);
+            self.unlogged.extend(batch.proposals());
             return NextRole::Stay;
         }
         if ignores_gaps && self.stage != LearnerStage::Following {
-            self.records_to_drop.push(proposal.zxid);
+            self.records_to_drop.push(batch.first());
         }
-        server.append(proposal, effects);
+        server.append(batch, effects);
         NextRole::Stay
     }
 
@@ -448,7 +449,7 @@ impl Learner {
         server.vote.peer_epoch = self.epoch;
         server.followed_epoch = Some(self.epoch);
         for proposal in core::mem::take(&mut self.unlogged) {
-            server.append(proposal, effects);
+            server.append(proposal.into(), effects);
         }
         if !server.injected_bugs.has(Bug::Zk3023) {
             server.log.commit(self.pending_commit);

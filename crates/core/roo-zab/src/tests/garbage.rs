@@ -70,9 +70,7 @@ impl Victim {
                     self.links.push(link);
                     Event::LinkOpened { link }
                 }
-                Effect::Append { proposal } => Event::LogDurable {
-                    upto: proposal.zxid,
-                },
+                Effect::Append { batch } => Event::LogDurable { upto: batch.last() },
                 Effect::File(FileEffect::Truncate { after }) => Event::Truncated { last: after },
                 Effect::File(FileEffect::PersistEpoch { which, epoch }) => {
                     match which {
@@ -192,7 +190,7 @@ impl Victim {
             4 => Message::Diff { upto: zxid },
             5 => Message::Trunc { to: zxid },
             6 => Message::Snap { zxid },
-            7 => Message::Proposal(self.proposal()),
+            7 => Message::Proposal(self.proposal().into()),
             8 | 9 => Message::Ack { zxid },
             10 => Message::Commit { zxid },
             11 => Message::CommitAndActivate { zxid, leader },
@@ -275,7 +273,7 @@ impl Victim {
             | Phase::AwaitUpToDate
             | Phase::Following => match self.rng.roll(2) {
                 0 => Message::Commit { zxid: last },
-                _ => Message::Proposal(next),
+                _ => Message::Proposal(next.into()),
             },
         }
     }
@@ -339,7 +337,9 @@ impl Victim {
                     txn: Bytes::from_static(b"own"),
                     ensemble: None,
                 };
-                self.handle(Event::Propose { proposal });
+                self.handle(Event::Propose {
+                    batch: proposal.into(),
+                });
             }
             _ => {
                 let known = self.links.len().min(3);

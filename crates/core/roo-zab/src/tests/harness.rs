@@ -609,7 +609,12 @@ impl World {
             txn,
             ensemble,
         };
-        self.handle(id, Event::Propose { proposal });
+        self.handle(
+            id,
+            Event::Propose {
+                batch: proposal.into(),
+            },
+        );
     }
 
     pub(super) fn connected(&self, a: ServerId, b: ServerId) -> bool {

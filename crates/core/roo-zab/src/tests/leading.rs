@@ -263,7 +263,9 @@ fn a_learner_reconnects_if_its_snapshot_could_hide_a_new_ensemble() {
     for event in [
         Event::LinkAccepted { link, peer },
         Event::Received { link, message },
-        Event::Propose { proposal },
+        Event::Propose {
+            batch: proposal.into(),
+        },
     ] {
         zab.handle(zab.server.now, event, &mut effects);
     }

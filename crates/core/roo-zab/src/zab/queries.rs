@@ -24,6 +24,14 @@ impl Zab {
         self.leader()?.next_zxid(&self.server)
     }
 
+    /// Like [`Self::next_zxid`], for a transaction that follows `count` others in its batch.
+    #[must_use]
+    pub fn zxid_after(&self, count: u32) -> Option<Zxid> {
+        let first = self.next_zxid()?;
+        let counter = first.counter().checked_add(count)?;
+        (counter <= self.server.config.last_counter).then(|| Zxid::new(first.epoch(), counter))
+    }
+
     /// The settings.
     #[must_use]
     pub const fn config(&self) -> &Config {

@@ -10,11 +10,13 @@ use roo_proto::ensemble::{
     ClientAddress, Ensemble, MAX_MEMBERS, Member, MemberRole, PeerAddress, Voting,
 };
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
+use roo_proto::jute::Reader;
 use roo_proto::lineage::{Branch, EpochStart, MAX_EPOCHS};
 use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
+use roo_zab::Batch;
 use roo_zab::RecoveryStatus;
 use roo_zab::message::{PeerKind, PeerState, Report, Vote};
 use roo_zab::{Message, Notification, Proposal};
@@ -23,9 +25,11 @@ use super::generated as pb;
 use super::generated::packet::Kind;
 use super::handshake::{Hello, MAJOR};
 use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
+use crate::limits::BATCH_BYTES;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
 use crate::transport::instances::InstanceId;
+use crate::transport::message_size;
 
 /// Describes invalid data from a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -169,13 +173,49 @@ const fn position(it: pb::Position) -> Position {
 }
 
 pub(super) fn packets(packets: pb::Packets) -> Result<Vec<PeerMessage>> {
-    packets.packets.into_iter().map(packet).collect()
+    let mut messages = Vec::with_capacity(packets.packets.len());
+    for pb::Packet { kind } in packets.packets {
+        match kind {
+            Some(Kind::Requests(it)) => requests(it, &mut messages)
+                .ok_or_else(|| ProtocolError("malformed requests".into()))?,
+            Some(kind) => messages.push(packet(kind)?),
+            None => {
+                return protocol_error("a packet of an unknown kind: the peer's software is newer");
+            }
+        }
+    }
+    Ok(messages)
 }
 
-fn packet(packet: pb::Packet) -> Result<PeerMessage> {
-    let Some(kind) = packet.kind else {
-        return protocol_error("a packet of an unknown kind: the peer's software is newer");
-    };
+fn requests(it: pb::Requests, messages: &mut Vec<PeerMessage>) -> Option<()> {
+    let ids = Arc::from_iter(it.ids.into_iter().map(|it| Id {
+        scheme: it.scheme,
+        id: it.id,
+    }));
+    let (mut r, mut bytes) = (Reader::new(&it.requests), 0);
+    // Limit: no sender puts more into a frame. Each request costs as much as its identities.
+    while !r.remaining().is_empty() && bytes <= BATCH_BYTES {
+        let message = PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
+            session: SessionId(r.i64().ok()?),
+            cxid: r.i32().ok()?,
+            op: r.i32().ok()?,
+            body: it.requests.slice_ref(r.buffer().ok()??),
+            ids: Arc::clone(&ids),
+        }));
+        bytes += message_size::of(&message);
+        messages.push(message);
+    }
+    r.remaining().is_empty().then_some(())
+}
+
+fn batch(it: pb::Batch) -> Result<Batch> {
+    let records = it.records.map(proposal).transpose()?;
+    records
+        .and_then(|records| Batch::from_parts(records, it.more))
+        .ok_or_else(|| ProtocolError("a malformed batch".into()))
+}
+
+fn packet(kind: Kind) -> Result<PeerMessage> {
     let zab = match kind {
         Kind::FollowerInfo(it) => follower_info(it)?,
         Kind::LeaderInfo(it) => leader_info(it)?,
@@ -188,7 +228,7 @@ fn packet(packet: pb::Packet) -> Result<PeerMessage> {
         Kind::Diff(upto) => Message::Diff { upto: Zxid(upto) },
         Kind::Trunc(to) => Message::Trunc { to: Zxid(to) },
         Kind::Snap(zxid) => Message::Snap { zxid: Zxid(zxid) },
-        Kind::Proposal(it) => Message::Proposal(proposal(it)?),
+        Kind::Batch(it) => Message::Proposal(batch(it)?),
         Kind::Ack(zxid) => Message::Ack { zxid: Zxid(zxid) },
         Kind::Commit(zxid) => Message::Commit { zxid: Zxid(zxid) },
         Kind::CommitAndActivate(it) => Message::CommitAndActivate {
@@ -278,20 +318,6 @@ fn replica_message(kind: Kind) -> Result<PeerMessage> {
             crc32: it.crc32,
             digest: it.digest,
         }),
-        Kind::Request(it) => PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
-            session: SessionId(it.session),
-            cxid: it.cxid,
-            op: it.op,
-            body: it.body,
-            ids: it
-                .ids
-                .into_iter()
-                .map(|id| Id {
-                    scheme: id.scheme,
-                    id: id.id,
-                })
-                .collect(),
-        })),
         Kind::Sync(_) => PeerMessage::ToLeader(ToLeader::Sync),
         Kind::SyncDone(_) => PeerMessage::ToLearner(ToLearner::SyncDone),
         Kind::Revalidate(it) => PeerMessage::ToLeader(ToLeader::Revalidate {

@@ -1,11 +1,15 @@
 //! Converts messages for other servers to protobuf. Most functions are named after the message that
 //! they encode. Payloads are shared, not copied.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use roo_proto::ensemble::{ClientAddress, Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::jute;
 use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::Position;
+use roo_replica::peer_message::ForwardedRequest;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
 use roo_zab::RecoveryStatus;
 use roo_zab::message::PeerState;
@@ -18,6 +22,9 @@ use super::handshake::Hello;
 use crate::events::RefusalReason;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
+
+/// The session, xid, operation and length of a forwarded request.
+const REQUEST_HEADER_BYTES: usize = 20;
 
 fn frame(kind: FrameKind) -> pb::Frame {
     pb::Frame { kind: Some(kind) }
@@ -147,28 +154,61 @@ const fn position(it: Position) -> pb::Position {
     }
 }
 
-pub(super) fn packets(mut messages: Vec<PeerMessage>) -> pb::Frame {
-    // Commits are cumulative, so of consecutive commits only the last one is sent.
-    messages.dedup_by(|next, kept| match (next, kept) {
-        (
-            PeerMessage::Zab(Message::Commit { zxid }),
-            PeerMessage::Zab(Message::Commit { zxid: upto }),
-        ) => {
-            *upto = *zxid;
-            true
-        }
-        _ => false,
-    });
-    let packets = messages
-        .into_iter()
-        .map(|message| pb::Packet {
-            kind: Some(packet(message)),
-        })
-        .collect();
+/// The messages of a frame that aren't encoded yet.
+type Messages = std::vec::IntoIter<PeerMessage>;
+
+pub(super) fn packets(messages: Vec<PeerMessage>) -> pb::Frame {
+    let (mut rest, mut packets) = (messages.into_iter(), Vec::new());
+    while let Some(message) = rest.next() {
+        packets.push(pb::Packet {
+            kind: Some(packet(message, &mut rest)),
+        });
+    }
     frame(FrameKind::Packets(pb::Packets { packets }))
 }
 
-fn packet(message: PeerMessage) -> Kind {
+/// Encodes a request together with those that follow it and have the same identities.
+fn requests(first: &ForwardedRequest, rest: &mut Messages) -> Kind {
+    let others = rest.as_slice().iter().map_while(|message| match message {
+        PeerMessage::ToLeader(ToLeader::Request(it))
+            if Arc::ptr_eq(&it.ids, &first.ids) || it.ids == first.ids =>
+        {
+            Some(it)
+        }
+        _ => None,
+    });
+    let all = Vec::from_iter([first].into_iter().chain(others));
+    let mut out = Vec::with_capacity(
+        all.iter()
+            .map(|it| REQUEST_HEADER_BYTES + it.body.len())
+            .sum(),
+    );
+    for it in &all {
+        jute::put_i64(&mut out, it.session.0);
+        jute::put_i32(&mut out, it.cxid);
+        jute::put_i32(&mut out, it.op);
+        jute::put_buffer(&mut out, Some(&it.body));
+    }
+    let taken = all.len() - 1;
+    rest.take(taken).for_each(drop);
+    let ids = first.ids.iter().map(|id| pb::Identity {
+        scheme: id.scheme.clone(),
+        id: id.id.clone(),
+    });
+    Kind::Requests(pb::Requests {
+        requests: out.into(),
+        ids: ids.collect(),
+    })
+}
+
+fn batch((records, more): (Proposal, u32)) -> Kind {
+    Kind::Batch(pb::Batch {
+        records: Some(proposal(records)),
+        more,
+    })
+}
+
+fn packet(message: PeerMessage, rest: &mut Messages) -> Kind {
     match message {
         PeerMessage::Zab(message) => zab(message),
         PeerMessage::Snapshot(SnapshotPart::Slice(bytes)) => Kind::Slice(bytes),
@@ -181,27 +221,14 @@ fn packet(message: PeerMessage) -> Kind {
             crc32,
             digest,
         }),
-        PeerMessage::ToLeader(message) => to_leader(message),
+        PeerMessage::ToLeader(message) => to_leader(message, rest),
         PeerMessage::ToLearner(message) => to_learner(message),
     }
 }
 
-fn to_leader(message: ToLeader) -> Kind {
+fn to_leader(message: ToLeader, rest: &mut Messages) -> Kind {
     match message {
-        ToLeader::Request(it) => Kind::Request(pb::Request {
-            session: it.session.0,
-            cxid: it.cxid,
-            op: it.op,
-            body: it.body,
-            ids: it
-                .ids
-                .iter()
-                .map(|id| pb::Identity {
-                    scheme: id.scheme.clone(),
-                    id: id.id.clone(),
-                })
-                .collect(),
-        }),
+        ToLeader::Request(it) => requests(&it, rest),
         ToLeader::Sync => Kind::Sync(pb::Empty {}),
         ToLeader::Revalidate {
             session,
@@ -324,7 +351,7 @@ fn zab(message: Message) -> Kind {
         Message::Diff { upto: Zxid(upto) } => Kind::Diff(upto),
         Message::Trunc { to: Zxid(to) } => Kind::Trunc(to),
         Message::Snap { zxid: Zxid(zxid) } => Kind::Snap(zxid),
-        Message::Proposal(it) => Kind::Proposal(proposal(it)),
+        Message::Proposal(it) => batch(it.into_parts()),
         Message::Ack { zxid: Zxid(zxid) } => Kind::Ack(zxid),
         Message::Commit { zxid: Zxid(zxid) } => Kind::Commit(zxid),
         Message::CommitAndActivate { zxid, leader } => {

@@ -335,7 +335,7 @@ pub mod packet {
         #[prost(sfixed64, tag = "6")]
         Snap(i64),
         #[prost(message, tag = "7")]
-        Proposal(super::Proposal),
+        Batch(super::Batch),
         /// The last durable zxid.
         #[prost(sfixed64, tag = "8")]
         Ack(i64),
@@ -363,7 +363,7 @@ pub mod packet {
         #[prost(message, tag = "18")]
         SliceEnd(super::SliceEnd),
         #[prost(message, tag = "19")]
-        Request(super::Request),
+        Requests(super::Requests),
         #[prost(message, tag = "20")]
         Sync(super::Empty),
         #[prost(message, tag = "21")]
@@ -492,6 +492,16 @@ pub struct Proposal {
     #[prost(message, optional, tag = "3")]
     pub ensemble: ::core::option::Option<Ensemble>,
 }
+/// PROPOSAL, for consecutive transactions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Batch {
+    /// The first zxid. `txn` has all records, and then the length of each but the last (big-endian, 32 bits).
+    #[prost(message, optional, tag = "1")]
+    pub records: ::core::option::Option<Proposal>,
+    /// The number of records after the first.
+    #[prost(uint32, tag = "2")]
+    pub more: u32,
+}
 /// COMMITANDACTIVATE.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitAndActivate {
@@ -561,23 +571,14 @@ pub struct SliceEnd {
     #[prost(fixed64, optional, tag = "3")]
     pub digest: ::core::option::Option<u64>,
 }
-/// REQUEST.
+/// Writes that a learner forwards, from connections with the same identities.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Request {
-    /// The client's session.
-    #[prost(sfixed64, tag = "1")]
-    pub session: i64,
-    /// Its xid.
-    #[prost(int32, tag = "2")]
-    pub cxid: i32,
-    /// The operation.
-    #[prost(int32, tag = "3")]
-    pub op: i32,
-    /// The body behind the request header.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub body: ::prost::bytes::Bytes,
-    /// The identities of the connection.
-    #[prost(message, repeated, tag = "5")]
+pub struct Requests {
+    /// For each, in jute: session (long), xid (int), operation (int), and the body behind the header (buffer).
+    #[prost(bytes = "bytes", tag = "1")]
+    pub requests: ::prost::bytes::Bytes,
+    /// The identities.
+    #[prost(message, repeated, tag = "2")]
     pub ids: ::prost::alloc::vec::Vec<Identity>,
 }
 /// Who somebody is.

@@ -11,7 +11,7 @@ use crate::transport::LocalServer;
 use crate::transport::instances::InstanceId;
 
 /// The protocol's major version. Servers with another one are refused.
-pub(crate) const MAJOR: u32 = 2;
+pub(crate) const MAJOR: u32 = 3;
 /// The protocol's minor version, increased when new kinds of packets are added.
 pub(crate) const MINOR: u32 = 0;
 

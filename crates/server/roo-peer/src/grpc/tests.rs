@@ -148,11 +148,25 @@ fn any_ensemble() -> impl Strategy<Value = Ensemble> {
 }
 
 #[test]
-fn commits_in_a_row_are_sent_as_one() {
-    let commit = |zxid| PeerMessage::Zab(roo_zab::Message::Commit { zxid: Zxid(zxid) });
-    let sync = PeerMessage::ToLearner(ToLearner::SyncDone);
-    let sent = vec![commit(1), commit(2), commit(3), sync.clone(), commit(4)];
-    assert_eq!(round_trip(sent), Ok(vec![commit(3), sync, commit(4)]));
+fn requests_in_a_row_share_a_packet_only_if_their_identities_are_equal() {
+    let request = |(cxid, user)| {
+        PeerMessage::ToLeader(ToLeader::Request(
+            roo_replica::peer_message::ForwardedRequest {
+                session: SessionId(7),
+                cxid,
+                op: 5,
+                body: vec![1; 3].into(),
+                ids: [roo_proto::acl::Id::new("sasl", user)].into(),
+            },
+        ))
+    };
+    let mut sent = Vec::from_iter((0..).zip(["a", "a", "a", "b", "b"]).map(request));
+    sent.insert(4, PeerMessage::ToLearner(ToLearner::SyncDone));
+    assert!(
+        matches!(encode::packets(sent.clone()).kind, Some(Kind::Packets(it)) if it.packets.len() == 4)
+    );
+    assert_eq!(round_trip(sent.clone()), Ok(sent));
+    assert!(round_trip(vec![request((1, "a")); 5000]).is_err());
 }
 
 proptest! {
@@ -239,7 +253,7 @@ fn ensembles_that_cannot_be_written_to_a_file_are_refused_in_every_message() {
             epoch: 1,
             ensemble: empty,
         },
-        roo_zab::Message::Proposal(proposal.clone()),
+        roo_zab::Message::Proposal(proposal.clone().into()),
         roo_zab::Message::Inform(proposal.clone()),
         roo_zab::Message::InformAndActivate { proposal, leader },
     ] {

@@ -6,6 +6,7 @@ use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
 use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::WitnessedZxids;
+use roo_replica::peer_message::proposal_of;
 use roo_replica::peer_message::{ForwardedRequest, ToLearner, Verdict};
 use roo_zab::effect::CloseReason;
 use roo_zab::{Message, Proposal, RecoveryStatus};
@@ -220,12 +221,8 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         Message::Diff { upto: zxid },
         Message::Trunc { to: zxid },
         Message::Snap { zxid },
-        Message::Proposal(proposal.clone()),
-        Message::Proposal(Proposal {
-            zxid: Zxid(-1),
-            txn: Vec::new().into(),
-            ensemble: None,
-        }),
+        Message::Proposal(proposal.clone().into()),
+        Message::Proposal(proposal_of(Zxid(-1), Vec::new().into()).into()),
         Message::Ack { zxid },
         Message::Commit { zxid },
         Message::CommitAndActivate { zxid, leader },

@@ -43,9 +43,14 @@ pub(crate) fn of_notification(notification: &Notification) -> usize {
 
 fn of_zab(message: &Message) -> usize {
     match message {
-        Message::Proposal(proposal)
-        | Message::Inform(proposal)
-        | Message::InformAndActivate { proposal, .. } => of_proposal(proposal),
+        Message::Proposal(batch) => {
+            batch.bytes()
+                + (batch.count() - 1) * OVERHEAD_BYTES
+                + batch.ensemble().map_or(0, |it| of_ensemble(it))
+        }
+        Message::Inform(proposal) | Message::InformAndActivate { proposal, .. } => {
+            of_proposal(proposal)
+        }
         Message::NewLeader { ensemble, .. } => of_ensemble(ensemble),
         Message::FollowerInfo { configured, .. } => configured.as_deref().map_or(0, of_ensemble),
         Message::LeaderInfo {

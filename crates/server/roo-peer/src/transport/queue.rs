@@ -189,7 +189,7 @@ impl SendQueue {
                 QueueState::Gone => Poll::Ready(Batch::End),
             };
         }
-        let mut batch = Vec::new();
+        let mut batch = Vec::with_capacity(state.messages.len().min(IDLE_CAPACITY));
         let mut taken = 0;
         while let Some(message) = state.messages.front() {
             let bytes = message_size::of(message);
@@ -197,7 +197,9 @@ impl SendQueue {
                 break;
             }
             taken += bytes;
-            batch.extend(state.messages.pop_front());
+            if let Some(message) = state.messages.pop_front() {
+                batch.push(message);
+            }
         }
         state.bytes -= taken;
         state.batches_taken += 1;

@@ -151,7 +151,10 @@ impl ReplicaLoop {
         for input in batch.drain(..) {
             match input {
                 Input::Event(event) => {
-                    let handle = |event| self.replica.handle(now, wall, &state, event, effects);
+                    let handle = |event| {
+                        self.replica
+                            .handle_in_batch(now, wall, &state, event, effects)
+                    };
                     self.metrics
                         .measure_event(&mut queue_times, now, event, handle);
                 }
@@ -160,15 +163,20 @@ impl ReplicaLoop {
                         self.touch_sessions(&state, effects);
                     }
                     let brings_record = contains_record(&event);
-                    self.replica.handle(now, wall, &state, event, effects);
+                    self.replica
+                        .handle_in_batch(now, wall, &state, event, effects);
                     if brings_record && let Some(permit) = permit {
                         self.hold_permit(permit);
                     }
                 }
                 Input::Query(query) => query(&self.replica),
-                Input::Stop => return ControlFlow::Break(()),
+                Input::Stop => {
+                    self.replica.end_batch(&state, effects);
+                    return ControlFlow::Break(());
+                }
             }
         }
+        self.replica.end_batch(&state, effects);
         let is_deadline_reached = self.replica.next_deadline().is_some_and(|at| now >= at);
         if is_deadline_reached {
             self.touch_sessions(&state, effects);
@@ -333,14 +341,13 @@ impl ReplicaLoop {
         let mut proposals = Tally::default();
         for effect in effects.drain(..) {
             match effect {
-                Effect::Append { zxid, record } => {
-                    proposals.add(record.len() as u64);
-                    self.metrics.trace_transaction(zxid, &record);
-                    pending.outbox.jobs.push(StorageInput::Append {
-                        zxid,
-                        record,
-                        queued,
-                    });
+                Effect::Append(batch) => {
+                    self.metrics
+                        .measure_records(self.replica.role(), &batch, &mut proposals);
+                    pending
+                        .outbox
+                        .jobs
+                        .push(StorageInput::Append { batch, queued });
                 }
                 Effect::RollLog => {
                     pending.outbox.jobs.push(StorageInput::Roll);
@@ -382,7 +389,7 @@ impl ReplicaLoop {
                 .unwritten_bytes
                 .fetch_add(bytes, Ordering::SeqCst);
             self.metrics
-                .count_proposals(self.replica.role(), &proposals, &pending.outbox.jobs);
+                .count_proposals(self.replica.role(), &proposals);
         }
         self.flush(pending, false);
         self.execute_client_effects(&mut pending.client_effects);

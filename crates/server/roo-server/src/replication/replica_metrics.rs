@@ -8,24 +8,23 @@ use std::time::{Duration, Instant};
 use roo_base::clock::Clock;
 use roo_base::log_limiter::LogLimiter;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{Time, Zxid};
-use roo_proto::jute::Reader;
+use roo_proto::ids::Time;
 use roo_proto::op_code;
-use roo_proto::txn::TxnHeader;
 use roo_replica::effect::ClientEffect;
 use roo_replica::event::Event;
 use roo_replica::peer_message::{PeerMessage, ToLearner};
 use roo_replica::{Replica, Role};
+use roo_store::log::record::payload_time;
 use roo_telemetry::counters::{Counters, ServerStats};
 use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::{Tally, in_ms};
 use roo_telemetry::traces::{Step, Traces};
+use roo_zab::Batch;
 use roo_zab::effect::CloseReason;
 use roo_zab::message::{LinkId, Message, PeerState};
 
 use super::ensemble_events::RoleEvents;
 use crate::shared::{EnsembleView, Shared};
-use crate::storage::storage_thread::StorageInput;
 
 pub(crate) struct ReplicaMetrics {
     stats: Arc<ServerStats>,
@@ -110,10 +109,27 @@ impl ReplicaMetrics {
         self.stats.proposal_process_time.add(in_ms(began.elapsed()));
     }
 
-    #[inline]
-    pub(super) fn trace_transaction(&self, zxid: Zxid, record: &[u8]) {
-        if let Some(traces) = &self.traces {
-            traces.on_transaction(zxid, record);
+    /// Adds the records of a batch to `sizes`. A follower also measures how long they took to get here.
+    pub(super) fn measure_records(&self, role: Role, batch: &Batch, sizes: &mut Tally) {
+        for (zxid, record) in batch.records() {
+            sizes.add(record.len() as u64);
+            if let Some(traces) = &self.traces {
+                traces.on_transaction(zxid, record);
+            }
+        }
+        // All records of a batch have the same time. The leader's clock may be ahead.
+        if matches!(
+            role,
+            Role::Learning {
+                observer: false,
+                ..
+            }
+        ) && let Some(proposed) = batch.records().next().and_then(|it| payload_time(it.1))
+            && let Ok(took) = u64::try_from(self.clock.wall().0.saturating_sub(proposed.0))
+        {
+            self.stats
+                .proposal_latency
+                .add_many(took, batch.count() as u64);
         }
     }
 
@@ -262,7 +278,7 @@ impl ReplicaMetrics {
 
     /// Counts records that are about to be written to the log.
     #[inline]
-    pub(super) fn count_proposals(&self, role: Role, sizes: &Tally, records: &[StorageInput]) {
+    pub(super) fn count_proposals(&self, role: Role, sizes: &Tally) {
         let stats = &self.stats;
         let add = |counter: &AtomicU64| counter.fetch_add(sizes.count, Ordering::Relaxed);
         if role.is_proposer() {
@@ -280,25 +296,8 @@ impl ReplicaMetrics {
                 observer: false, ..
             } => {
                 add(&stats.counters.learner_proposal_received_count);
-                self.measure_proposals(records, sizes.count);
             }
             Role::Standalone | Role::Looking | Role::ReadOnly | Role::Learning { .. } => {}
-        }
-    }
-
-    /// Measures how long the last `count` records took to get here from the leader.
-    fn measure_proposals(&self, records: &[StorageInput], count: u64) {
-        let now = self.clock.wall().0;
-        let mut times = ValueBatcher::new(&self.stats.proposal_latency);
-        let headers = records.iter().rev().filter_map(|input| match input {
-            StorageInput::Append { record, .. } => TxnHeader::decode(&mut Reader::new(record)).ok(),
-            _ => None,
-        });
-        for (header, _) in headers.zip(0..count) {
-            // The leader's clock may be ahead.
-            if let Ok(took) = u64::try_from(now.saturating_sub(header.time)) {
-                times.add(took);
-            }
         }
     }
 

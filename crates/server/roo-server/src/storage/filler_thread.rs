@@ -5,7 +5,7 @@ use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-use roo_node::worker::Batch;
+use roo_node::worker::SyncGroup;
 use roo_store::log::filler::LogFiller;
 use roo_store::log::record::RECORD_OVERHEAD;
 
@@ -67,7 +67,7 @@ impl Pacer {
     }
 
     /// While the log `has_filled_space`, the next one only has to be ready before that runs out.
-    pub(super) fn on_sync(&mut self, batch: Batch, has_filled_space: bool) {
+    pub(super) fn on_sync(&mut self, batch: SyncGroup, has_filled_space: bool) {
         let bytes = batch.bytes + batch.records * RECORD_OVERHEAD;
         self.syncs += 1;
         if bytes > MAX_BATCH_BYTES {
@@ -165,10 +165,10 @@ mod tests {
     fn only_a_steady_flow_of_small_batches_causes_zeros() {
         let pieces = |syncs, bytes, has_filled_space| {
             let (mut pacer, pieces) = Pacer::new();
-            let batch = Batch {
+            let batch = SyncGroup {
                 records: 1,
                 bytes,
-                ..Batch::default()
+                ..SyncGroup::default()
             };
             let after_sync = |_| {
                 pacer.on_sync(batch, has_filled_space);

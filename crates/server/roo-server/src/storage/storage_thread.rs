@@ -15,7 +15,7 @@ use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::limits;
 use roo_base::queue::BatchQueue;
 use roo_config::GroupCommit;
-use roo_node::worker::{Batch, Completion, Job, Step, StorageWorker};
+use roo_node::worker::{Completion, Job, Step, StorageWorker, SyncGroup};
 use roo_proto::ids::{Time, Zxid};
 use roo_replica::event::Event;
 use roo_store::store::Store;
@@ -81,7 +81,7 @@ impl Storage {
     pub(crate) fn can_write_inline(&self, batch: &[StorageInput]) -> bool {
         let is_record = |input| matches!(input, &StorageInput::Append { .. });
         self.has_no_flush_delay
-            && batch.len() <= MAX_INLINE_RECORDS
+            && count_records(batch) <= MAX_INLINE_RECORDS
             && self.is_quick.load(Ordering::Relaxed)
             && self.pending_jobs.load(Ordering::Acquire) == 0
             && batch.iter().all(is_record)
@@ -200,6 +200,13 @@ impl Storage {
     }
 }
 
+fn count_records(jobs: &[StorageInput]) -> usize {
+    jobs.iter()
+        .filter_map(Job::batch)
+        .map(roo_zab::Batch::count)
+        .sum()
+}
+
 /// Drives the [`StorageWorker`], measures its syncs, and reports its results to the other threads.
 struct LogSyncer {
     shared: Arc<StorageContext>,
@@ -248,11 +255,11 @@ impl LogSyncer {
         if self.group_commit.flush_delay.is_zero() {
             return None;
         }
-        let is_record = |input: &&StorageInput| matches!(input, StorageInput::Append { .. });
+
         let stops = batch
             .iter()
             .any(|input| matches!(input, StorageInput::Stop));
-        let records = batch.iter().filter(is_record).count();
+        let records = count_records(batch);
         let wait = self.group_commit.sync_delay(last_sync.elapsed(), records);
         wait.filter(|_| !stops)
     }
@@ -282,14 +289,15 @@ impl LogSyncer {
             return;
         }
         let (now, stats) = (self.shared.clock.now(), &self.shared.stats);
-        stats.sync_queue_size.add(batch.len() as u64);
+        stats.sync_queue_size.add(count_records(batch) as u64);
         let mut queue_times = ValueBatcher::new(&stats.sync_queue_time);
         for job in batch.iter() {
-            if let Job::Append { queued, .. } = *job
+            if let Job::Append { queued, ref batch } = *job
                 && self.worker.keeps_log()
             {
-                queue_times.add(now.millis_since(queued));
-                self.queued_at.push_back(queued);
+                (0..batch.count()).for_each(|_| queue_times.add(now.millis_since(queued)));
+                self.queued_at
+                    .extend(std::iter::repeat_n(queued, batch.count()));
             }
         }
         assert!(self.jobs.is_empty(), "the previous batch is unfinished");
@@ -341,13 +349,13 @@ impl LogSyncer {
     }
 
     /// Syncs the records that have been written since `began`, and reports that they are durable.
-    fn sync(&mut self, batch: Batch, began: Instant) {
+    fn sync(&mut self, batch: SyncGroup, began: Instant) {
         self.shared
             .stats
             .sync_process_time
             .add(in_ms(began.elapsed()));
         or_abort(self.worker.sync(&mut self.host));
-        let Batch { last, bytes, .. } = batch;
+        let SyncGroup { last, bytes, .. } = batch;
         self.shared.sync_timer.restart();
         self.unwritten_bytes.fetch_sub(bytes, Ordering::SeqCst);
         if self.worker.keeps_log() {
@@ -369,7 +377,7 @@ impl LogSyncer {
     }
 
     /// `took` includes the writes, because with direct I/O they also wait for the disk.
-    fn measure_sync(&mut self, batch: Batch, took: Duration) {
+    fn measure_sync(&mut self, batch: SyncGroup, took: Duration) {
         self.is_quick = took <= limits::QUICK_SYNC;
         self.sync_time.add(took);
         self.record_sync_stats(took, batch.records as u64);

@@ -130,7 +130,7 @@ fn run(state: &mut State, (path, choice): Step) {
         {
             drop(apply(state, 9, Txn::CreateSession { timeout_ms: 1 }))
         }
-        (None, _) => drop(create(state, node(path), 0)),
+        (None, _) => create(state, node(path), 0),
         (Some(id), 0..20) if state.tree.num_children(id) == 0 => delete(state, path),
         (_, 20) => drop(apply(
             state,

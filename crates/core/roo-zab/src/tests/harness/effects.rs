@@ -76,7 +76,9 @@ impl World {
             Effect::LeadershipConfirmed { count } => {
                 self.nodes.get_mut(&id).unwrap().confirmed += count;
             }
-            Effect::Append { proposal } => self.store(id, sequence, Op::Append(proposal)),
+            Effect::Append { batch } => batch
+                .proposals()
+                .for_each(|it| self.store(id, sequence, Op::Append(it))),
             Effect::File(effect) => self.store(id, sequence, Op::File(effect)),
             // Simulated links don't need addresses.
             Effect::Link(LinkEffect::Connect { .. }) => {}

@@ -72,7 +72,7 @@ pub(super) fn message_text(from: ServerId, to: ServerId, message: &Message) -> S
         Message::Diff { upto } => format!("DIFF {}", short(*upto)),
         Message::Trunc { to } => format!("TRUNC {}", short(*to)),
         Message::Snap { zxid } => format!("SNAP {}", short(*zxid)),
-        Message::Proposal(proposal) => format!("PROPOSAL {}", short(proposal.zxid)),
+        Message::Proposal(batch) => format!("PROPOSAL {}", short(batch.last())),
         Message::Ack { zxid } => format!("ACK {}", short(*zxid)),
         Message::Commit { zxid } => format!("COMMIT {}", short(*zxid)),
         Message::CommitAndActivate { zxid, leader } => {
