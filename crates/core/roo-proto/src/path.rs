@@ -47,7 +47,13 @@ fn is_plain(path: &[u8]) -> bool {
     !path.ends_with(b"/")
         && match path.last_chunk::<{ BLOCK + 1 }>() {
             Some(block) => has_plain_pairs(block),
-            None => has_plain_pairs(path),
+            None => {
+                let mut block = [b'x'; BLOCK + 1];
+                if let Some(front) = block.get_mut(..path.len()) {
+                    front.copy_from_slice(path);
+                }
+                has_plain_pairs(&block)
+            }
         }
 }
 

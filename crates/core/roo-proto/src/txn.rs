@@ -284,7 +284,7 @@ impl Txn {
     }
 
     /// Decodes the body of a transaction of type `op`.
-    pub fn decode(op: i32, r: &mut Reader<'_>) -> Result<Self> {
+    fn decode(op: i32, r: &mut Reader<'_>, source: Source<'_>) -> Result<Self> {
         Ok(match op {
             op_code::CREATE_SESSION => Self::CreateSession {
                 timeout_ms: r.i32()?,
@@ -292,14 +292,14 @@ impl Txn {
             op_code::CLOSE_SESSION => Self::CloseSession {
                 paths: close_session_paths(r)?,
             },
-            op_code::CREATE | op_code::CREATE2 => create(op, r)?,
+            op_code::CREATE | op_code::CREATE2 => create(op, r, source)?,
             op_code::CREATE_CONTAINER => {
-                let mut node = CreateTxn::decode_common_fields(r)?;
+                let mut node = CreateTxn::decode_common_fields(r, source)?;
                 node.parent_cversion = r.i32()?;
                 Self::CreateContainer(node)
             }
             op_code::CREATE_TTL => {
-                let mut node = CreateTxn::decode_common_fields(r)?;
+                let mut node = CreateTxn::decode_common_fields(r, source)?;
                 node.parent_cversion = r.i32()?;
                 Self::CreateTtl {
                     node,
@@ -310,12 +310,12 @@ impl Txn {
             op_code::DELETE_CONTAINER => Self::DeleteContainer { path: path(r)? },
             op_code::SET_DATA => Self::SetData {
                 path: path(r)?,
-                data: data(r)?,
+                data: data(r, source)?,
                 version: r.i32()?,
             },
             op_code::RECONFIG => Self::Reconfig {
                 path: path(r)?,
-                data: data(r)?,
+                data: data(r, source)?,
                 version: r.i32()?,
             },
             op_code::SET_ACL => Self::SetAcl {
@@ -327,7 +327,7 @@ impl Txn {
                 path: path(r)?,
                 version: r.i32()?,
             },
-            op_code::MULTI => multi(r)?,
+            op_code::MULTI => multi(r, source)?,
             op_code::ERROR => Self::Error(ErrorCode(r.i32()?)),
             _ => return Err(DecodeError::Invalid("the type of the transaction")),
         })
@@ -341,10 +341,10 @@ impl CreateTxn {
         acl::encode_list(out, &self.acl);
     }
 
-    fn decode_common_fields(r: &mut Reader<'_>) -> Result<Self> {
+    fn decode_common_fields(r: &mut Reader<'_>, source: Source<'_>) -> Result<Self> {
         Ok(Self {
             path: path(r)?,
-            data: data(r)?,
+            data: data(r, source)?,
             acl: acl::decode_list(r)?.into(),
             parent_cversion: -1,
         })
@@ -355,12 +355,13 @@ fn path(r: &mut Reader<'_>) -> Result<String> {
     Ok(r.required_string()?.into_owned())
 }
 
-fn data(r: &mut Reader<'_>) -> Result<Option<Bytes>> {
-    Ok(r.buffer()?.map(Bytes::copy_from_slice))
+fn data(r: &mut Reader<'_>, source: Source<'_>) -> Result<Option<Bytes>> {
+    Ok(r.buffer()?
+        .map(|data| source.map_or_else(|| Bytes::copy_from_slice(data), |it| it.slice_ref(data))))
 }
 
-fn create(op: i32, r: &mut Reader<'_>) -> Result<Txn> {
-    let mut node = CreateTxn::decode_common_fields(r)?;
+fn create(op: i32, r: &mut Reader<'_>, source: Source<'_>) -> Result<Txn> {
+    let mut node = CreateTxn::decode_common_fields(r, source)?;
     let ephemeral = r.bool()?;
     // Versions up to 3.3 didn't write the parentCVersion (CreateTxnV0).
     node.parent_cversion = if r.remaining().is_empty() {
@@ -392,7 +393,7 @@ fn close_session_paths(r: &mut Reader<'_>) -> Result<Option<Vec<String>>> {
     Ok(Some(paths))
 }
 
-fn multi(r: &mut Reader<'_>) -> Result<Txn> {
+fn multi(r: &mut Reader<'_>, source: Source<'_>) -> Result<Txn> {
     let count = r.count(8)?.unwrap_or(0);
     let mut ops = Vec::with_capacity(count);
     for _ in 0..count {
@@ -401,7 +402,7 @@ fn multi(r: &mut Reader<'_>) -> Result<Txn> {
         if op == op_code::MULTI {
             return Err(DecodeError::Invalid("a multi inside a multi"));
         }
-        ops.push(Txn::decode(op, &mut Reader::new(body))?);
+        ops.push(Txn::decode(op, &mut Reader::new(body), source)?);
     }
     Ok(Txn::Multi(ops))
 }
@@ -422,10 +423,23 @@ pub fn encode_record(out: &mut Vec<u8>, header: &TxnHeader, txn: &Txn, digest: O
 
 /// Decodes the payload of a log record.
 pub fn decode_record(bytes: &[u8]) -> Result<(TxnHeader, Txn, Option<TxnDigest>)> {
+    decode_in(bytes, None)
+}
+
+/// Like [`decode_record`], but the transaction shares the record's memory for its data.
+pub fn decode_shared(record: &Bytes) -> Result<(TxnHeader, Txn, Option<TxnDigest>)> {
+    decode_in(record, Some(record))
+}
+
+/// The buffer that is being decoded, if data may share it.
+type Source<'a> = Option<&'a Bytes>;
+
+#[inline]
+fn decode_in(bytes: &[u8], source: Source<'_>) -> Result<(TxnHeader, Txn, Option<TxnDigest>)> {
     let mut r = Reader::new(bytes);
     let header = TxnHeader::decode(&mut r)?;
     let op = r.i32()?;
-    let txn = Txn::decode(op, &mut r)?;
+    let txn = Txn::decode(op, &mut r, source)?;
     let digest = if r.remaining().len() >= DIGEST_SIZE {
         Some(TxnDigest {
             version: r.i32()?,
@@ -537,7 +551,7 @@ mod tests {
         jute::put_buffer(&mut bytes, None);
         acl::encode_list(&mut bytes, &[]);
         jute::put_bool(&mut bytes, false);
-        let txn = Txn::decode(op_code::CREATE, &mut Reader::new(&bytes)).unwrap();
+        let txn = Txn::decode(op_code::CREATE, &mut Reader::new(&bytes), None).unwrap();
         let node = CreateTxn {
             path: "/old".to_string(),
             parent_cversion: -1,
@@ -557,7 +571,7 @@ mod tests {
         #[test]
         fn decoding_never_panics(bytes: Vec<u8>, op in -12i32..30) {
             let _ = decode_record(&bytes);
-            let _ = Txn::decode(op, &mut Reader::new(&bytes));
+            let _ = Txn::decode(op, &mut Reader::new(&bytes), None);
         }
     }
 }

@@ -216,6 +216,7 @@ impl Tree {
 
     /// The node's data. Null and empty data are different.
     #[must_use]
+    #[inline]
     pub fn data(&self, id: NodeId) -> Option<&[u8]> {
         let node = self.at(id);
         if node.has(NULL_DATA) {
@@ -268,6 +269,7 @@ impl Tree {
         core::str::from_utf8(self.name_of(self.at(id))).unwrap_or_default()
     }
 
+    #[inline]
     fn name_of(&self, node: &Node) -> &[u8] {
         self.blobs.head(node.blob, node.name_len())
     }
@@ -688,8 +690,9 @@ impl Tree {
         let old_len = self.at(id).data_len() as u64;
         self.bytes = self.bytes - old_len + data.map_or(0, <[u8]>::len) as u64;
         let replace = |node: &mut Node, blobs: &mut Blobs| {
+            let name = &path.as_bytes()[path.len().saturating_sub(node.name_len())..];
             let bytes = data.unwrap_or_default();
-            node.blob = blobs.replace(node.blob, last_component(path), bytes);
+            node.blob = blobs.replace(node.blob, name, bytes);
             node.mark_null(data.is_none());
             Some((path, data))
         };
@@ -714,7 +717,9 @@ impl Tree {
         let content = change_node(node, &mut self.blobs);
         if self.rules.digest {
             node.digest = match content {
-                Some((path, data)) => digest::node_digest(digest::content_crc(path, data), &stat),
+                Some((path, data)) => {
+                    digest::of_node(if id == ROOT { "" } else { path }, data, &stat)
+                }
                 None => digest::after_stat_change(node.digest, &old, &stat),
             };
         }

@@ -291,7 +291,7 @@ impl Replica {
         proposal: &Proposal,
         deliveries: &mut dyn Deliveries,
     ) {
-        let (header, txn, digest) = match txn::decode_record(&proposal.txn) {
+        let (header, txn, digest) = match txn::decode_shared(&proposal.txn) {
             Ok(record) if record.0.zxid == proposal.zxid => record,
             Ok(_) => {
                 deliveries.undecodable(proposal.zxid, "its header names another zxid");

@@ -70,7 +70,10 @@ impl PendingUsage {
     }
 
     pub(crate) fn drop_stage(&mut self) {
-        self.staged.clear();
+        // Clearing a map takes time even if it is empty.
+        if !self.staged.is_empty() {
+            self.staged.clear();
+        }
     }
 
     pub(crate) fn commit_stage(&mut self, zxid: Zxid) {
