@@ -49,6 +49,7 @@ mod streams;
 mod summary;
 mod table;
 mod tls;
+mod volumes;
 
 /// Compare with Apache ZooKeeper and the null server, goal by goal
 #[derive(Clone, Debug, clap::Args)]
@@ -71,7 +72,7 @@ pub(crate) struct BenchArgs {
     only: Option<String>,
     /// Record the measured rows in tests/performance/results.json, and update the tables and charts
     /// in docs/internals/benchmarks.md and in the book
-    #[arg(long, conflicts_with_all = ["sync_ms", "link_ms"])]
+    #[arg(long, conflicts_with_all = ["sync_ms", "link_ms", "volumes"])]
     write: bool,
     /// Number of times that each server is started and measured [default: 3, 2 with --quick, 1 for
     /// curves and standard benchmarks]
@@ -217,6 +218,12 @@ const GROUPS: &[RowGroup] = &[
     group(&["ensemble-storm-restart"], BOTH, storm::restart),
     group(streams::ENSEMBLE_ROWS, BOTH, streams::ensemble),
     group(streams::CLOUD_ROWS, BOTH, streams::cloud),
+    group(
+        volumes::ROWS,
+        &[Kind::Apache, Kind::Roo, Kind::Floor],
+        volumes::measure,
+    ),
+    group(&["disk-bytes"], ROO, volumes::disk_bytes),
     group(slow_syncs::ROWS, BOTH, slow_syncs::measure),
     group(&["quorum-reads"], ROO, quorum_reads::measure),
     group(&["backup"], ROO, extras::backup),

@@ -4,20 +4,22 @@
 //! contains the expected counts.
 //!
 //! A server runs under callgrind with one I/O thread. `roo bench` sends first few and then many
-//! requests of a kind on one connection, ten at a time. Dividing the difference of the counts by
+//! requests of a kind, ten at a time on each connection. Dividing the difference of the counts by
 //! the difference of the numbers of requests removes the cost of starting and cleaning up.
 //! Instructions in the kernel aren't counted.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
+
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use roo_testkit::servers::{
-    Kind, Server, configure, empty_dir, free_port, output_of, roo_binary, root, value_of,
-};
+use roo_testkit::cluster::{Cluster, Profile};
+use roo_testkit::servers::{Kind, hosts, output_of, roo_binary, root, value_of};
+use roo_testkit::session::Session;
+use roo_testkit::wait::Wait;
+use roo_testkit::wire::{Encoder, op};
 
 /// The kinds of requests: the names in the file, and the workloads of `roo bench`.
 const KINDS: &[(&str, &str)] = &[
@@ -31,9 +33,11 @@ const KINDS: &[(&str, &str)] = &[
     ("multi", "multi5"),
 ];
 
-/// The numbers of requests in the two measurements.
-const FEW: u64 = 500;
-const MANY: u64 = 3_500;
+/// Options of `roo bench`, and the numbers of requests in the two measurements.
+type Load = (&'static str, [u64; 2]);
+
+const ONE_CLIENT: Load = ("-c 1 -d 10 --keys 100", [500, 3_500]);
+const BUSY_CLIENTS: Load = ("-c 50 -d 10", [2_000, 32_000]);
 
 /// The maximum increase over the expected count, in percent.
 const TOLERANCE: f64 = 5.0;
@@ -41,7 +45,7 @@ const TOLERANCE: f64 = 5.0;
 /// Arguments of `cargo xtask instructions`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct InstructionsArgs {
-    /// Update tests/performance/instructions.tsv instead of comparing with it
+    /// Lower the counts in tests/performance/instructions.tsv to the measured ones
     #[arg(long)]
     update: bool,
 }
@@ -53,16 +57,18 @@ pub(crate) fn run(arguments: &InstructionsArgs) -> Result<()> {
         "valgrind is needed to count instructions: install it (Debian: valgrind)"
     );
     let compiler = compiler()?;
-    let counts = count_all()?;
+    let mut counts = count_all()?;
     let file = root().join("tests/performance/instructions.tsv");
-    if arguments.update {
-        fs::write(&file, text_of(&compiler, &counts))?;
-        println!("written: {}", file.display());
-        return Ok(());
-    }
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let (compiled_by, before) = parse(&text)?;
     let worse = compare(&before, &counts);
+    if arguments.update {
+        // With the same compiler, the expected counts only go down.
+        for (name, count) in counts.iter_mut().filter(|_| compiled_by == compiler) {
+            *count = before.get(name).map_or(*count, |it| *it.min(count));
+        }
+        return Ok(fs::write(&file, text_of(&compiler, &counts))?);
+    }
     if compiled_by != compiler {
         println!(
             "NOT COMPARED: the file was made with {compiled_by}, this is {compiler}; \
@@ -151,53 +157,118 @@ fn parse(text: &str) -> Result<(String, Counts)> {
 }
 
 fn count_all() -> Result<Counts> {
-    let work = root().join("target/instructions");
-    empty_dir(&work)?;
-    let (data, port) = (work.join("data"), free_port()?);
-    let mut callgrind = Command::new("valgrind");
-    callgrind.arg("--tool=callgrind");
-    callgrind.arg(format!(
-        "--callgrind-out-file={}",
-        work.join("counts").display()
-    ));
-    callgrind.arg(roo_binary()).arg("server");
-    callgrind.arg(configure(&data, port, &["ioThreads=1"])?);
-    let mut server = Server::run(callgrind, Kind::Roo, &data, port)?;
-    server.await_service()?;
-    let mut dumps = 0;
-    let mut counts = Counts::new();
+    let (mut counts, mut servers) = (Counts::new(), CountedServers::start(1, 1)?);
     for (name, workload) in KINDS {
-        let mut totals = [0; 2];
-        for (total, requests) in totals.iter_mut().zip([FEW, MANY]) {
-            control(&server, "--zero")?;
-            load(&server, workload, requests)?;
-            control(&server, "--dump")?;
-            dumps += 1;
-            *total = total_of(&work, dumps)?;
-        }
-        let [few, many] = totals;
-        counts.insert((*name).to_owned(), many.saturating_sub(few) / (MANY - FEW));
+        counts.insert((*name).into(), servers.count(workload, ONE_CLIENT)?);
     }
+    drop(servers);
+    for (name, size) in [("set, 50 x 10", 1), ("set, three servers", 3)] {
+        counts.insert(
+            name.into(),
+            CountedServers::start(size, 1)?.count("write", BUSY_CLIENTS)?,
+        );
+    }
+    let mut servers = CountedServers::start(1, 32)?;
+    counts.insert(
+        "set, 32 threads".into(),
+        servers.count("write", BUSY_CLIENTS)?,
+    );
+    // Each thread gets one of these sessions, with a recursive watch that no write triggers.
+    let mut watchers = Vec::new();
+    for index in 0..32 {
+        let mut session = Session::open(servers.cluster[0].address())?;
+        session.call_ok(
+            "addWatch",
+            op::ADD_WATCH,
+            &Encoder::new().text(&format!("/{index:x<index$}")).int(1).0,
+        )?;
+        watchers.push(session);
+    }
+    counts.insert(
+        "set, 32 watchers".into(),
+        servers.count("write", BUSY_CLIENTS)?,
+    );
     Ok(counts)
 }
 
-fn load(server: &Server, workload: &str, requests: u64) -> Result<()> {
-    let mut bench = Command::new(roo_binary());
-    bench.args(["bench", workload, "-s", &server.address.to_string()]);
-    bench.args("-c 1 -d 10 --keys 100 --value-size 100".split(' '));
-    output_of(bench.args(["-n", &requests.to_string()])).map(drop)
+/// Servers that run under callgrind.
+struct CountedServers {
+    cluster: Cluster,
+    dumps: u32,
 }
 
-fn control(server: &Server, order: &str) -> Result<()> {
-    let mut control = Command::new("callgrind_control");
-    output_of(control.args([order, &server.pid().to_string()])).map(drop)
-}
+impl CountedServers {
+    fn start(size: usize, io_threads: usize) -> Result<Self> {
+        let threads = format!("ioThreads={io_threads}");
+        let settings = [
+            &threads,
+            "maxClientCnxns=0",
+            "admin.enableServer=false",
+            "minSessionTimeout=600000",
+            "maxSessionTimeout=600000",
+        ];
+        let dir = root().join(format!("target/instructions/{size}-{io_threads}"));
+        let mut cluster = Cluster::builder(&dir)
+            .servers(Kind::Roo, size)
+            .profile(Profile::Production)
+            .settings(&settings)
+            .prepare()?;
+        for member in &mut cluster.members {
+            if size == 1 {
+                member.list.clear();
+            }
+            member.create_data_dir()?;
+            member.configure(&[])?;
+            let mut callgrind = Command::new("valgrind");
+            callgrind.args([
+                "--tool=callgrind",
+                &format!(
+                    "--callgrind-out-file={}",
+                    member.data_dir().join("counts").display()
+                ),
+            ]);
+            callgrind
+                .arg(roo_binary())
+                .arg("server")
+                .arg(member.config_file());
+            member.spawn(callgrind)?;
+        }
+        for address in cluster.addresses() {
+            Wait::DEFAULT.poll("it serves", || Ok(Session::open(address)))?;
+        }
+        Ok(Self { cluster, dumps: 0 })
+    }
 
-/// The total in callgrind's dump file with this number.
-fn total_of(work: &Path, dump: u32) -> Result<u64> {
-    let path: PathBuf = work.join(format!("counts.{dump}"));
-    let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    Ok(value_of(&text, "summary: ")?.parse()?)
+    /// The instructions of all servers per request.
+    fn count(&mut self, workload: &str, (options, requests): Load) -> Result<u64> {
+        let mut totals = [0; 2];
+        for (total, requests) in totals.iter_mut().zip(requests) {
+            self.control("--zero")?;
+            let arguments = format!(
+                "bench {workload} {options} --value-size 100 -n {requests} -s {}",
+                hosts(&self.cluster.addresses())
+            );
+            output_of(Command::new(roo_binary()).args(arguments.split(' ')))?;
+            self.control("--dump")?;
+            self.dumps += 1;
+            for member in &self.cluster.members {
+                let text =
+                    fs::read_to_string(member.data_dir().join(format!("counts.{}", self.dumps)))?;
+                *total += value_of(&text, "summary: ")?.parse::<u64>()?;
+            }
+        }
+        Ok(totals[1].saturating_sub(totals[0]) / (requests[1] - requests[0]))
+    }
+
+    fn control(&self, order: &str) -> Result<()> {
+        for member in &self.cluster.members {
+            output_of(
+                Command::new("callgrind_control")
+                    .args([order, &member.running()?.pid().to_string()]),
+            )?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Faults of disks: damaged files, old copies, and preloaded libraries that make system calls fail
 //! or slow them down.
 
+pub mod volume;
+
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::{FileExt, symlink};

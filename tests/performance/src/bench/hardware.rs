@@ -17,25 +17,26 @@ pub(super) struct Hardware {
     /// Let every sync take at least this long, except in rows that name their own disk
     #[arg(long, value_name = "MS", default_value = "0", value_parser = parse_ms)]
     pub(super) sync_ms: Duration,
-    /// Let the slow syncs of a file overlap, instead of waiting for each other
-    #[arg(long, requires = "sync_ms")]
-    pub(super) syncs_overlap: bool,
+    /// Give each server ext4 on an emulated cloud volume (needs root and libfuse3-dev)
+    #[arg(long)]
+    pub(super) volumes: bool,
     /// Delay messages between servers by this time in each direction
     #[arg(long, value_name = "MS", default_value = "0", value_parser = parse_ms)]
     pub(super) link_ms: Duration,
 }
 
 impl Hardware {
-    /// Like a cloud volume: a sync takes 2 ms, and waits for the previous one.
+    /// A sync takes 2 ms, and waits for the previous one.
     pub(super) const SLOW_DISK: Self = Self {
         sync_ms: Duration::from_millis(2),
-        syncs_overlap: false,
+        volumes: false,
         link_ms: Duration::ZERO,
     };
 
-    /// A sync takes 2 ms, however many are in progress.
-    pub(super) const OVERLAPPING_DISK: Self = Self {
-        syncs_overlap: true,
+    /// The device is slow, instead of the system call.
+    pub(super) const VOLUMES: Self = Self {
+        volumes: true,
+        sync_ms: Duration::ZERO,
         ..Self::SLOW_DISK
     };
 
@@ -50,7 +51,7 @@ impl Hardware {
         if self.sync_ms.is_zero() {
             return Ok(Vec::new());
         }
-        slow_disk(dir, self.sync_ms, self.syncs_overlap)
+        slow_disk(dir, self.sync_ms, false)
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use roo_testkit::apache;
 use roo_testkit::cluster::{Cluster, Member, Profile};
+use roo_testkit::disk::volume::{Device, EXT4, Volume};
 use roo_testkit::servers::{hosts, status_of, value_of};
 use roo_testkit::wait::Wait;
 use roo_testkit::wire::{Client, ConnectRequest, op};
@@ -77,6 +78,8 @@ pub(super) struct Server {
     pub(super) kind: Kind,
     pub(super) cluster: Cluster,
     program: PathBuf,
+    /// Dropped after the servers.
+    _volumes: Vec<Volume>,
 }
 
 impl Server {
@@ -134,6 +137,10 @@ impl Server {
         for member in &mut cluster.members {
             member.environment.clone_from(&environment);
         }
+        let on_volumes = cluster.members.iter().filter(|_| hardware.volumes);
+        let _volumes = on_volumes
+            .map(|it| Volume::new(it.data_dir(), Device::Cloud, EXT4))
+            .collect::<Result<_>>()?;
         if count == 1 {
             cluster[0].list.clear();
         }
@@ -145,6 +152,7 @@ impl Server {
             kind,
             cluster,
             program,
+            _volumes,
         };
         server.restart_all(settings)?;
         if kind == Kind::Apache {

@@ -1,28 +1,25 @@
-//! `sync-...` and `overlap-...`: how much longer than a single client several clients wait for a
-//! disk with syncs of 2 ms. The disk of the second kind of rows can overlap them.
+//! `sync-...`: how much longer than a single client several clients wait for a
+//! disk with syncs of 2 ms.
 
 use anyhow::{Context as _, Result};
 
 use super::figures::{Figures, Spread};
-use super::goals::{P50_OF_8, P50_OF_50, P99, P99_IN_SYNCS};
+use super::goals::{P50_OF_8, P50_OF_50, P99};
 use super::hardware::Hardware;
 use super::servers::{Kind, Server};
 use super::{Run, load, streams};
 
 /// A row's name, its number of servers, and their hardware.
 #[rustfmt::skip]
-const SETUPS: [(&str, usize, Hardware); 6] = [
+const SETUPS: [(&str, usize, Hardware); 3] = [
     ("sync-single", 1, Hardware::SLOW_DISK),
     ("sync-ensemble", 3, Hardware::SLOW_DISK),
     ("sync-links", 3, Hardware::SLOW_DISK.with_slow_links()),
-    ("overlap-single", 1, Hardware::OVERLAPPING_DISK),
-    ("overlap-ensemble", 3, Hardware::OVERLAPPING_DISK),
-    ("overlap-links", 3, Hardware::OVERLAPPING_DISK.with_slow_links()),
 ];
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[&str] =
-    &[SETUPS[0].0, SETUPS[1].0, SETUPS[2].0, SETUPS[3].0, SETUPS[4].0, SETUPS[5].0];
+    &[SETUPS[0].0, SETUPS[1].0, SETUPS[2].0];
 
 /// The medians themselves, which are only in results.json.
 const P50_US: [&str; 3] = ["1 x 1: p50, us", "8 x 1: p50, us", "50 x 1: p50, us"];
@@ -61,9 +58,7 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
         }
 
         let p99 = latency(&all, RANDOM_WRITES, "p99")?;
-        let sync_us = hardware.sync_ms.as_secs_f64() * 1e6;
         figures.add(row, kind, P99, p99);
-        figures.add(row, kind, P99_IN_SYNCS, p99 / sync_us);
     }
     Ok(())
 }

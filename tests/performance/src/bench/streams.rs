@@ -173,8 +173,21 @@ fn above_fsync(run: &Run<'_>, server: &Server, options: &str) -> Result<f64> {
 
 /// Lets the JVM compile the code before anything is measured.
 pub(super) fn warm_up(run: &Run<'_>, server: &Server) -> Result<()> {
+    warm_up_compiler(run, server)?;
     for workload in ["read", "write"] {
         let options = format!("{workload} -c 50 -d 10 -t {}", run.args.warm_up);
+        load::run(run.args, server, &options).context("warm-up")?;
+    }
+    Ok(())
+}
+
+/// Sends as many writes as the JVM needs to compile their code.
+pub(super) fn warm_up_compiler(run: &Run<'_>, server: &Server) -> Result<()> {
+    if server.kind == Kind::Apache {
+        let options = format!(
+            "write -c 50 -d 10 --value-size 100 -n {}",
+            run.scaled(400_000)
+        );
         load::run(run.args, server, &options).context("warm-up")?;
     }
     Ok(())

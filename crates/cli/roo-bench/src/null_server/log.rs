@@ -10,12 +10,11 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use roo_os::disk::{DIRECT_BLOCK, open_direct};
 
-/// How much the file grows at a time, so that most syncs don't have to record its length.
-const GROWTH_BYTES: u64 = 64 << 20;
+/// The log begins again at this size, so that syncs only overwrite blocks, and don't wait for the journal.
+const RING_BYTES: u64 = 16 << 20;
 
 pub(super) struct Log {
     file: File,
-    file_len: u64,
     /// The file offset of the next write. A partly filled last block is written again, so this is
     /// always a block boundary.
     offset: u64,
@@ -32,7 +31,6 @@ impl Log {
             File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
         Ok(Self {
             file: open_direct(OpenOptions::new().write(true), path).unwrap_or(file),
-            file_len: 0,
             offset: 0,
             buffer: Vec::new(),
             start: 0,
@@ -57,11 +55,7 @@ impl Log {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         let len = self.buffer.len() - self.start;
         let padded = len.next_multiple_of(DIRECT_BLOCK);
-        let end = self.offset + padded as u64;
-        if end > self.file_len {
-            self.file_len = end.next_multiple_of(GROWTH_BYTES);
-            self.file.set_len(self.file_len)?;
-        }
+        self.offset %= RING_BYTES;
         self.buffer.resize(self.start + padded, 0);
         self.file
             .write_all_at(&self.buffer[self.start..], self.offset)?;
