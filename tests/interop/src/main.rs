@@ -34,6 +34,7 @@ mod ops;
 mod outages;
 mod pattern;
 mod peer_tls;
+mod power_cuts;
 mod quorums;
 mod reads;
 mod recipes;
@@ -82,6 +83,8 @@ enum Command {
     EnsembleErrors(ensemble_errors::ErrorsArgs),
     /// Open the same data directory with RooKeeper and Apache ZooKeeper in turn.
     Exchange(exchange::ExchangeArgs),
+    /// Cut the power of emulated devices with ext4 and XFS. Needs root, libfuse3-dev and xfsprogs.
+    PowerCuts,
     /// Follow the book's page on `roo init` on hosts in network namespaces, under load.
     Hosts,
     /// Run Kafka brokers with a password or a certificate, and check who owns their nodes.
@@ -143,6 +146,7 @@ fn run() -> Result<()> {
         Command::Diff(arguments) => diff::run(&arguments),
         Command::DiskFaults(arguments) => disk_faults::run(&arguments),
         Command::EnsembleErrors(arguments) => ensemble_errors::run(&arguments),
+        Command::PowerCuts => power_cuts::run(),
         Command::Exchange(arguments) => exchange::run(&arguments),
         Command::Hosts => hosts::run(),
         Command::Kafka => kafka::run(),
