@@ -1,8 +1,13 @@
 //! `roo watch --list` and `--since`.
 
+use roo_testkit::random::Random;
+use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
+use roo_testkit::wire::{Encoder, op};
 use serde_json::Value;
 
 use crate::support::ensemble::Ensemble;
+use crate::support::process::{Server, server_command, standalone};
 use crate::support::{Background, Fixture, Output, command};
 
 #[test]
@@ -44,4 +49,83 @@ fn watch_says_why_there_is_no_feed() {
     output.assert_code(1).assert_err("--list");
     let output = Fixture::new("changeHistoryBytes=0\n").roo(&["watch", "--list", "/a"]);
     output.assert_code(1).assert_err("changeHistoryBytes");
+}
+
+/// Makes `/a` and `/b`, and then changes `/a` more often than fits into memory or between two snapshots.
+fn with_long_history(settings: &str) -> (tempfile::TempDir, Server, i64) {
+    let (dir, server) = standalone(&format!(
+        "changeHistoryBytes=16000\nsnapCount=200\n{settings}"
+    ));
+    let mut session = server.session();
+    let since = session.create("/a", b"").unwrap();
+    session.create("/b", b"").unwrap();
+    for number in 0..500 {
+        session
+            .set("/a", format!("value {number:0200}").as_bytes())
+            .unwrap();
+    }
+    (dir, server, since)
+}
+
+fn follow(server: &Server, dir: &tempfile::TempDir, since: i64) -> Output {
+    let words = [
+        "watch",
+        "--value",
+        "--count",
+        "500",
+        "--since",
+        &format!("{since:#x}"),
+        "/a",
+    ];
+    Output::of(&mut command(
+        &server.address.to_string(),
+        dir.path(),
+        &words,
+    ))
+}
+
+#[test]
+fn feeds_and_replays_reach_back_beyond_memory_and_a_restart() {
+    let (dir, server, since) = with_long_history("");
+    server.stop();
+    let server = Server::start(server_command(dir.path()));
+    let output = follow(&server, &dir, since);
+    let values = output
+        .out
+        .lines()
+        .filter_map(|it| it.strip_prefix("value ")?.parse::<i32>().ok());
+    assert!(values.eq(0..500), "{}", output.err);
+
+    let mut session = Session::reconnecting(vec![server.address], 30_000, Random::new(1));
+    let watches = Encoder::new()
+        .long(since)
+        .int(0)
+        .int(0)
+        .int(0)
+        .int(0)
+        .int(1)
+        .text("/b");
+    session
+        .call_ok("setWatches2", op::SET_WATCHES2, &watches.0)
+        .unwrap();
+    assert_eq!(session.events.len(), 1);
+
+    server.stop();
+    std::fs::write(dir.path().join("data/changes/1.data"), "damaged").unwrap();
+    let server = Server::start(server_command(dir.path()));
+    follow(&server, &dir, since)
+        .assert_code(1)
+        .assert_err("--list");
+}
+
+#[test]
+fn the_history_on_disk_keeps_its_limits() {
+    for setting in ["changeHistoryDiskBytes=20000\n", "changeHistoryAgeMs=1\n"] {
+        let (dir, server, since) = with_long_history(setting);
+        await_true("old changes are gone", || {
+            follow(&server, &dir, since).code == Some(1)
+        });
+        server.stop();
+        assert!(!dir.path().join("data/changes/1.data").exists());
+    }
 }
