@@ -306,6 +306,20 @@ impl ChangeBuffer {
             subtrees: open.subtrees,
         };
         open.events.fingerprints = self.fingerprints.since(open.after);
+        // The next segment is probably like this one, and growing its buffers would copy them.
+        let expected = |len: usize, item_bytes: usize| {
+            (len + len / 16).min(2 * MAX_SEGMENT_BYTES / item_bytes)
+        };
+        self.open
+            .events
+            .entries
+            .reserve(expected(open.events.entries.len(), size_of::<Entry>()));
+        self.open
+            .events
+            .paths
+            .reserve(expected(open.events.paths.len(), 1));
+        self.open.contents.reserve(expected(open.contents.len(), 1));
+        open.contents.shrink_to_fit();
         open.events.entries.shrink_to_fit();
         open.events.paths.shrink_to_fit();
         self.event_bytes += open.events.memory();
@@ -313,12 +327,9 @@ impl ChangeBuffer {
         self.sealed.push_back(Segment {
             summary,
             events: Some(Arc::new(open.events)),
-            contents: Some(Arc::from(&*open.contents)),
+            contents: Some(open.contents.into()),
             location: None,
         });
-        open.contents.clear();
-        open.contents.shrink_to(2 * MAX_SEGMENT_BYTES);
-        self.open.contents = open.contents;
         if open.has_overflowed {
             self.evict(self.sealed.len());
         }

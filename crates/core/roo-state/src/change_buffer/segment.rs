@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use bytes::Bytes;
 use roo_proto::feed::{ChangeKind, Fingerprint};
 use roo_proto::ids::Zxid;
 
@@ -107,7 +108,7 @@ pub struct Segment {
     pub summary: Summary,
     pub events: Option<Arc<Events>>,
     /// The encoded stats and data of the nodes.
-    pub contents: Option<Arc<[u8]>>,
+    pub contents: Option<Bytes>,
     pub location: Option<Location>,
 }
 

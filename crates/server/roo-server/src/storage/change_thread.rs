@@ -37,7 +37,7 @@ impl ChangeThread {
             max_bytes: config.change_history_disk_bytes,
             max_age_ms: config.change_history_age_ms,
             rolled_at: shared.clock.now(),
-            warning: LogLimiter::default(),
+            warning: LogLimiter::once_per(Duration::from_hours(1)),
             shared,
         }
     }

@@ -1,5 +1,6 @@
 //! A small buffer with files must answer like one that has everything in memory.
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
@@ -8,7 +9,7 @@ use super::*;
 #[derive(Default)]
 struct Files(Vec<File>);
 
-type File = (Vec<u8>, Vec<u8>, Option<Arc<[u8]>>);
+type File = (Vec<u8>, Vec<u8>, Option<Bytes>);
 
 impl Files {
     fn save(&mut self, state: &mut State) {
