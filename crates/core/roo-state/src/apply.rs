@@ -21,6 +21,7 @@ use roo_proto::stat::StatPersisted;
 use roo_proto::txn::{CreateTxn, NEXT_CVERSION, Txn, TxnHeader};
 
 use crate::change_buffer::AppliedChange;
+use crate::pending::PreparedNode;
 use crate::quota::QuotaOp;
 use crate::state::{AppliedTxn, Change, Outcome, State};
 use crate::tree::{MAX_NAME, NewNode, NodeId, NodeKind, ROOT, kind_of};
@@ -46,6 +47,17 @@ impl State {
         txn: Txn,
         on_change: &mut ChangeSink<'_>,
     ) -> AppliedTxn {
+        self.apply_prepared(header, txn, None, on_change)
+    }
+
+    /// Like [`State::apply_with`], with the result of [`crate::pending::Overlay::prepared_node`].
+    pub fn apply_prepared(
+        &mut self,
+        header: &TxnHeader,
+        txn: Txn,
+        prepared: Option<PreparedNode>,
+        on_change: &mut ChangeSink<'_>,
+    ) -> AppliedTxn {
         self.tree.acls.sweep();
         let session = SessionId(header.client_id);
         let applied = match txn {
@@ -58,7 +70,7 @@ impl State {
                 ok(Outcome::SessionClosed)
             }
             Txn::Multi(ops) => ok(Outcome::Multi(self.multi(header, ops, on_change))),
-            single => match self.apply_one(header, single, on_change) {
+            single => match self.apply_one(header, single, prepared, on_change) {
                 Ok(result) => ok(Outcome::Single(result)),
                 Err(error) => AppliedTxn {
                     error,
@@ -89,7 +101,7 @@ impl State {
                 .collect();
         }
         ops.into_iter()
-            .map(|op| self.apply_one(header, op, on_change))
+            .map(|op| self.apply_one(header, op, None, on_change))
             .collect()
     }
 
@@ -97,10 +109,11 @@ impl State {
         &mut self,
         header: &TxnHeader,
         txn: Txn,
+        prepared: Option<PreparedNode>,
         on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
         let is_refused = matches!(txn, Txn::Error(_));
-        let result = self.execute(header, txn, on_change);
+        let result = self.execute(header, txn, prepared, on_change);
         if result.is_err() && !is_refused {
             // A valid transaction only fails if the state came from a snapshot that already
             // contains it, or later changes. The change can't be recorded then, so the change
@@ -114,6 +127,7 @@ impl State {
         &mut self,
         header: &TxnHeader,
         txn: Txn,
+        prepared: Option<PreparedNode>,
         on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
         let zxid = header.zxid;
@@ -142,14 +156,15 @@ impl State {
                 path,
                 data,
                 version,
-            } => self.set_data(header, path, data.as_deref(), version, on_change),
+            } => self.set_data(header, path, data.as_deref(), version, prepared, on_change),
             Txn::Reconfig {
                 path,
                 data,
                 version,
             } => {
                 let data = data.map(client_config_text);
-                let done = self.set_data(header, path, data.as_deref(), version, on_change)?;
+                let done =
+                    self.set_data(header, path, data.as_deref(), version, None, on_change)?;
                 Ok(match done {
                     WriteResult::Changed { stat, .. } => WriteResult::Reconfigured {
                         text: data.unwrap_or_default().into(),
@@ -348,18 +363,33 @@ impl State {
         path: String,
         data: Option<&[u8]>,
         version: i32,
+        prepared: Option<PreparedNode>,
         on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
-        let node = self.tree.find(&path).ok_or(ErrorCode::NO_NODE)?;
+        debug_assert!(
+            prepared.is_none_or(|it| self.tree.find(&path) == Some(it.id)
+                && it.content_crc == crate::digest::content_crc(&path, data))
+        );
+        let node = prepared
+            .map(|it| it.id)
+            .filter(|it| self.tree.is_live(it.0))
+            .or_else(|| self.tree.find(&path))
+            .ok_or(ErrorCode::NO_NODE)?;
         let op = QuotaOp::SetData {
             old_bytes: self.tree.data(node).map_or(0, <[u8]>::len),
             new_bytes: data.map_or(0, <[u8]>::len),
         };
-        self.tree.write(node, &path, data, |stat| {
-            stat.version = version;
-            stat.mtime = header.time;
-            stat.mzxid = header.zxid.0;
-        });
+        self.tree.write_hashed(
+            node,
+            &path,
+            data,
+            prepared.map(|it| it.content_crc),
+            |stat| {
+                stat.version = version;
+                stat.mtime = header.time;
+                stat.mzxid = header.zxid.0;
+            },
+        );
         self.on_changed_for_quota(&path);
         self.count_for_quota(&path, op.usage());
         let applied = AppliedChange::new(header.zxid, ChangeKind::DataChanged, &path, Some(node));

@@ -68,7 +68,25 @@ pub(crate) enum AppliedNode {
     Unknown,
 }
 
+/// What preparing a change of a node's data has found out, so that applying it needn't again.
+#[derive(Clone, Copy, Debug)]
+pub struct PreparedNode {
+    pub(crate) id: NodeId,
+    pub(crate) content_crc: u32,
+}
+
 impl PendingNode {
+    /// A pending creation is never [`AppliedNode::At`], so the id is still this node's when the change is applied.
+    fn prepared(&self) -> Option<PreparedNode> {
+        let AppliedNode::At(id) = self.applied else {
+            return None;
+        };
+        Some(PreparedNode {
+            id,
+            content_crc: self.content_crc?,
+        })
+    }
+
     fn of_tree(state: &State, id: NodeId) -> Self {
         let tree = &state.tree;
         Self {
@@ -241,7 +259,7 @@ impl StagedChanges {
 pub struct Overlay {
     nodes: HashMap<Arc<str>, Record>,
     /// The paths changed by each transaction, to remove their records once it's applied.
-    order: VecDeque<(Zxid, Arc<str>)>,
+    order: VecDeque<(Zxid, Arc<str>, Option<PreparedNode>)>,
     /// The number of pending nodes that each session owns.
     owners: HashMap<i64, u32>,
     staged: StagedChanges,
@@ -293,6 +311,12 @@ impl Overlay {
         self.staged = StagedChanges::default();
     }
 
+    /// The first node that the transaction `zxid` changes, if that is the next to be applied.
+    #[must_use]
+    pub fn prepared_node(&self, zxid: Zxid) -> Option<PreparedNode> {
+        self.order.front().filter(|it| it.0 == zxid)?.2
+    }
+
     /// Removes all changes up to `zxid`, which has been applied.
     pub fn on_applied(&mut self, zxid: Zxid) {
         while self.ended.pop_front_if(|(at, _)| *at <= zxid).is_some() {}
@@ -310,9 +334,9 @@ impl Overlay {
         while let Some((_, bytes)) = self.growths.pop_front_if(|(at, _)| *at <= zxid) {
             self.growth -= bytes;
         }
-        while let Some((at, _)) = self.order.front()
+        while let Some((at, ..)) = self.order.front()
             && *at <= zxid
-            && let Some((at, path)) = self.order.pop_front()
+            && let Some((at, path, _)) = self.order.pop_front()
         {
             // Keep the record if a later change of the node is still pending.
             if let Entry::Occupied(record) = self.nodes.entry(path)
@@ -423,7 +447,11 @@ impl Overlay {
                 .digest
                 .wrapping_sub(before.digest_contribution())
                 .wrapping_add(digest);
-            self.order.push_back((zxid, Arc::clone(entry.key())));
+            self.order.push_back((
+                zxid,
+                Arc::clone(entry.key()),
+                node.as_ref().and_then(PendingNode::prepared),
+            ));
             let record = Record { zxid, node, digest };
             if record.owner() != 0 {
                 *self.owners.entry(record.owner()).or_default() += 1;

@@ -667,6 +667,18 @@ impl Tree {
         data: Option<&[u8]>,
         change: impl FnOnce(&mut StatPersisted),
     ) {
+        self.write_hashed(id, path, data, None, change);
+    }
+
+    /// Like [`Self::write`], with the result of [`digest::content_crc`] if it's known.
+    pub(crate) fn write_hashed(
+        &mut self,
+        id: NodeId,
+        path: &str,
+        data: Option<&[u8]>,
+        crc: Option<u32>,
+        change: impl FnOnce(&mut StatPersisted),
+    ) {
         let old_len = self.at(id).data_len() as u64;
         let new_len = data.map_or(0, <[u8]>::len) as u64;
         if old_len != new_len
@@ -676,7 +688,7 @@ impl Tree {
                 parent_info.bytes_below = parent_info.bytes_below - old_len + new_len;
             });
         }
-        self.replace(id, path, data, change);
+        self.replace(id, path, data, crc, change);
     }
 
     /// Like [`Tree::write`], without updating the sizes below the node's ancestors.
@@ -685,6 +697,7 @@ impl Tree {
         id: NodeId,
         path: &str,
         data: Option<&[u8]>,
+        crc: Option<u32>,
         change: impl FnOnce(&mut StatPersisted),
     ) {
         let old_len = self.at(id).data_len() as u64;
@@ -694,7 +707,7 @@ impl Tree {
             let bytes = data.unwrap_or_default();
             node.blob = blobs.replace(node.blob, name, bytes);
             node.mark_null(data.is_none());
-            Some((path, data))
+            Some((path, data, crc))
         };
         self.change(id, replace, change);
     }
@@ -705,7 +718,10 @@ impl Tree {
     fn change<'a>(
         &mut self,
         id: NodeId,
-        change_node: impl FnOnce(&mut Node, &mut Blobs) -> Option<(&'a str, Option<&'a [u8]>)>,
+        change_node: impl FnOnce(
+            &mut Node,
+            &mut Blobs,
+        ) -> Option<(&'a str, Option<&'a [u8]>, Option<u32>)>,
         change_stat: impl FnOnce(&mut StatPersisted),
     ) {
         self.before_change(id);
@@ -717,7 +733,8 @@ impl Tree {
         let content = change_node(node, &mut self.blobs);
         if self.rules.digest {
             node.digest = match content {
-                Some((path, data)) => {
+                Some((_, _, Some(crc))) => digest::node_digest(crc, &stat),
+                Some((path, data, None)) => {
                     digest::of_node(if id == ROOT { "" } else { path }, data, &stat)
                 }
                 None => digest::after_stat_change(node.digest, &old, &stat),

@@ -383,7 +383,11 @@ impl Replica {
         let keeper = KeeperReply::from_txn(&origin, &txn);
         let overflows = txn.wraps_cversion();
         let ends_session = matches!(txn, Txn::CloseSession { .. });
-        let applied = state.apply_with(&header, txn, &mut |state, change| {
+        let prepared = self
+            .role_state
+            .proposer()
+            .and_then(|it| it.overlay.prepared_node(header.zxid));
+        let applied = state.apply_prepared(&header, txn, prepared, &mut |state, change| {
             self.server.progress.step();
             if ends_session {
                 deliveries.ephemeral_deleted(state, &header, &change);

@@ -122,7 +122,7 @@ impl Tree {
     /// Replaces everything but a node's children.
     pub(crate) fn overwrite(&mut self, id: NodeId, new: &NewNode<'_>) {
         self.unregister_kind(id, self.owner(id));
-        self.replace(id, new.path, new.data, |stat| *stat = new.stat);
+        self.replace(id, new.path, new.data, None, |stat| *stat = new.stat);
         self.register_kind(id, new.stat.ephemeral_owner);
         let old = core::mem::replace(&mut self.at_mut(id).acl, new.acl);
         self.acls.release(old);
