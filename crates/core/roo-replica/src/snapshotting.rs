@@ -85,7 +85,16 @@ impl SnapshotSchedule {
     fn start_interval(&mut self) {
         self.count = 0;
         self.bytes = 0;
-        self.count_due = self.count_limit / 2 + self.random_below(self.count_limit / 2);
+        // A log is filled with zeros for the longest interval, so a shorter one wastes some. An operator's
+        // `snapCount` varies as in Apache ZooKeeper.
+        let (shortest, spread) = match self.snapshot_bytes {
+            0 => (self.count_limit / 2, self.count_limit / 2),
+            _ => (
+                self.count_limit - self.count_limit / 8,
+                self.count_limit / 8,
+            ),
+        };
+        self.count_due = shortest + self.random_below(spread);
         self.bytes_due = self.bytes_limit / 2 + self.random_below(self.bytes_limit / 2);
     }
 
@@ -276,7 +285,7 @@ mod tests {
             };
             (0..100_000).filter(|_| takes()).count()
         };
-        assert_eq!(snapshots(40, 1), snapshots(0, 1));
+        assert!((1_000..1_150).contains(&snapshots(40, 1)));
         assert!(snapshots(0, 1) >= 1_000);
         assert!((7..=10).contains(&snapshots(10_000, 1)));
         assert!((99..=200).contains(&snapshots(1 << 30, 1_000)));

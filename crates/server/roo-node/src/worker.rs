@@ -39,7 +39,7 @@ pub enum Job<S> {
         /// When the job was created, for the caller's metrics.
         queued: Time,
     },
-    /// A snapshot begins, so the next record usually starts a new log file.
+    /// Start a new log file with the next record.
     Roll,
     /// Truncate the log, or change a small file.
     File(FileEffect),
@@ -334,7 +334,7 @@ impl StorageWorker {
                 self.unsynced.bytes += batch.bytes();
                 Ok(None)
             }
-            Job::Roll => Ok(self.store.roll_for_snapshot().map(|()| None)?),
+            Job::Roll => Ok(self.store.roll().map(|()| None)?),
             Job::File(effect) => self.change_files(effect, host),
             Job::Install { link, zxid, source } => Ok(Some(Completion::Event(
                 self.install(link, zxid, source, host)?,

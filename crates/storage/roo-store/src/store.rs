@@ -216,18 +216,9 @@ impl Store {
     /// If the disk fails.
     pub fn roll(&mut self) -> Result<(), StoreError> {
         self.write()?;
+        self.log.trim()?;
         self.log.roll();
         self.check_in_debug_builds();
-        Ok(())
-    }
-
-    /// Like [`Self::roll`], but continues a log that has filled space left.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn roll_for_snapshot(&mut self) -> Result<(), StoreError> {
-        self.write()?;
-        self.log.roll_for_snapshot();
         Ok(())
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct Piece {
 pub(super) struct Pacer {
     pieces: SyncSender<Piece>,
     syncs: u64,
+    /// The zeros per byte of the log that complete a file within the shortest interval between snapshots.
+    percent: usize,
     /// The zeros that are due, in bytes.
     due: usize,
     recent_bytes: usize,
@@ -52,12 +54,13 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) fn new() -> (Self, Receiver<Piece>) {
+    pub(super) fn new(is_snap_count_configured: bool) -> (Self, Receiver<Piece>) {
         let (pieces, receiver) = sync_channel(MAX_QUEUED_PIECES);
         (
             Self {
                 pieces,
                 syncs: 0,
+                percent: if is_snap_count_configured { 250 } else { 150 },
                 due: 0,
                 recent_bytes: 0,
                 recent_records: 0,
@@ -66,7 +69,7 @@ impl Pacer {
         )
     }
 
-    /// While the log `has_filled_space`, the next one only has to be ready before that runs out.
+    /// While the log `has_filled_space`, the next one only has to be ready by the next snapshot.
     pub(super) fn on_sync(&mut self, batch: SyncGroup, has_filled_space: bool) {
         let bytes = batch.bytes + batch.records * RECORD_OVERHEAD;
         self.syncs += 1;
@@ -84,7 +87,7 @@ impl Pacer {
             return;
         }
         let (due, bytes) = if has_filled_space {
-            (bytes * 5 / 4, PIECE_BYTES)
+            (bytes * self.percent / 100, PIECE_BYTES)
         } else {
             (bytes * 16, URGENT_PIECE_BYTES)
         };
@@ -140,11 +143,11 @@ pub(crate) fn run(shared: &StorageContext, mut filler: LogFiller, pieces: &Recei
 /// A size that lasts for the longest interval between two snapshots.
 fn file_bytes(shared: &StorageContext, record_bytes: u64, snapshot_bytes: u64) -> u64 {
     let config = shared.config.lock();
-    let by_count = config.snap_count.saturating_mul(record_bytes * 9 / 8);
+    let by_count = config.snap_count.saturating_mul(record_bytes * 17 / 16);
     let by_size = if config.is_snap_count_configured {
         0
     } else {
-        snapshot_bytes * 11 / 8
+        snapshot_bytes * 21 / 16
     };
     let limits = [
         config.snap_size_limit,
@@ -164,7 +167,7 @@ mod tests {
     #[test]
     fn only_a_steady_flow_of_small_batches_causes_zeros() {
         let pieces = |syncs, bytes, has_filled_space| {
-            let (mut pacer, pieces) = Pacer::new();
+            let (mut pacer, pieces) = Pacer::new(false);
             let batch = SyncGroup {
                 records: 1,
                 bytes,
@@ -178,6 +181,6 @@ mod tests {
         };
         assert_eq!(pieces(999, 1000, false), 0);
         assert_eq!(pieces(2000, 1 << 20, false), 0);
-        assert_eq!([false, true].map(|it| pieces(2000, 1000, it)), [61, 19]);
+        assert_eq!([false, true].map(|it| pieces(2000, 1000, it)), [61, 23]);
     }
 }

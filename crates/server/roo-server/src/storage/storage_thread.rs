@@ -138,7 +138,10 @@ impl Storage {
         let mut syncer = self.syncer.lock();
         let is_needed = syncer.worker.keeps_log() && !syncer.shared.config.lock().is_temporary;
         let filler = syncer.worker.store().log().filler().filter(|_| is_needed)?;
-        let (shared, (pacer, pieces)) = (Arc::clone(&syncer.shared), Pacer::new());
+        let (shared, (pacer, pieces)) = (
+            Arc::clone(&syncer.shared),
+            Pacer::new(syncer.shared.config.lock().is_snap_count_configured),
+        );
         syncer.pacer = Some(pacer);
         Some(move || filler_thread::run(&shared, filler, &pieces))
     }

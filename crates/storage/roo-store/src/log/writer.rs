@@ -163,8 +163,8 @@ impl LogWriter {
             && !self.has_filled_space(records.len())
             && self.next.is_ready()
         {
-            self.may_roll_early = false;
             self.roll();
+            self.may_roll_early = false;
         }
         let mut log = match self.open.take() {
             Some(log) => log,
@@ -265,7 +265,7 @@ impl LogWriter {
             .is_some_and(|log| log.file.end() + bytes as u64 + PADDING_MARGIN < log.filled)
     }
 
-    /// Frees the filler's unused zeros, which the next start would have to read.
+    /// Frees the filler's unused zeros, which every reader of the file would have to check.
     pub(crate) fn trim(&mut self) -> Result<(), StoreError> {
         if self.has_filled_space(0)
             && let Some(log) = &mut self.open
@@ -274,14 +274,6 @@ impl LogWriter {
             log.file.set_len(log.size).at("truncate", &log.path)?;
         }
         Ok(())
-    }
-
-    /// Ends the current file because a snapshot begins, unless that would waste filled space.
-    pub(crate) fn roll_for_snapshot(&mut self) {
-        self.may_roll_early = true;
-        if !self.has_filled_space(0) {
-            self.roll();
-        }
     }
 
     /// Reserves space for records up to `end`, in steps of `step` bytes.
@@ -363,6 +355,7 @@ impl LogWriter {
 
     /// Ends the current file; the next record opens a new one.
     pub fn roll(&mut self) {
+        self.may_roll_early = true;
         self.rolled = self.open.take().or(self.rolled.take());
     }
 }

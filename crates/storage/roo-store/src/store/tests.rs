@@ -504,7 +504,9 @@ fn a_crash_at_any_step_of_using_filled_logs_loses_nothing_and_raises_no_doubt() 
                 *promised = server.store.last();
                 // After an error, the next write fails too.
                 let _ = filler.fill(16 << 10, 16 << 10);
-                server.store.roll_for_snapshot()?;
+                if batch[0].counter() == 25 {
+                    server.store.roll()?;
+                }
             }
             assert!(server.store.log().has_filled_space(0));
             server.store.close()
@@ -569,4 +571,27 @@ fn filled_files_add_one_log_between_two_snapshots_and_may_be_removed() {
             server.history
         );
     }
+}
+
+#[test]
+fn a_snapshot_ends_a_filled_log_too_so_that_a_start_does_not_need_it() {
+    let disk = SimDisk::new();
+    let mut server = Server::on(&disk, STANDALONE);
+    server
+        .store
+        .log()
+        .filler()
+        .unwrap()
+        .fill(1 << 17, 1 << 17)
+        .unwrap();
+    server.write(&zxids(0, 1..=2)).unwrap();
+    server.store.roll().unwrap();
+    server.snapshot(Zxid(2)).unwrap();
+    assert!(crate::file_name::list_logs(&disk, &path("")).unwrap()[0].len < 8192);
+    disk.replace(&path("log.1"), None);
+    server.write(&zxids(0, 3..=4)).unwrap();
+    assert_eq!(
+        Server::on(&disk.after_kill(), STANDALONE).history,
+        server.history
+    );
 }
