@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::{WallTime, Zxid};
+use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, OpenMode, read_full_at};
 use crate::encryption::{self, Content, FileCipher, Nonces};
@@ -96,11 +97,25 @@ pub struct Blocks {
 
 impl Blocks {
     /// Returns `None` unless the file is readable, and encrypted if and only if new ones are.
-    fn open(disk: &dyn Disk, path: &Path) -> Option<Self> {
-        let (file, mut header) = (
-            disk.open(path, OpenMode::Read).ok()?,
-            [0; encryption::HEADER_LEN],
-        );
+    /// Fails only if the process lacks resources, which says nothing about the file.
+    fn open(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
+        match disk.open(path, OpenMode::Read) {
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
+                ) =>
+            {
+                Err(error)
+            }
+            file => Ok(file
+                .ok()
+                .and_then(|file| Self::after_header(disk, path, file))),
+        }
+    }
+
+    fn after_header(disk: &dyn Disk, path: &Path, file: Box<dyn DiskFile>) -> Option<Self> {
+        let mut header = [0; encryption::HEADER_LEN];
         read_full_at(&*file, 0, &mut header).ok()?;
         let (cipher, offset) = match disk.keys().and_then(Keys::for_new_files) {
             Some(_) => (
@@ -213,6 +228,7 @@ impl ChangeFiles {
     pub fn read_indexes(&self, mut f: impl FnMut(u64, u64, &[u8])) {
         for number in self.files.keys() {
             for block in Blocks::open(&*self.disk, &self.path(*number, INDEX))
+                .unwrap_or_default()
                 .into_iter()
                 .flatten()
             {
@@ -223,13 +239,12 @@ impl ChangeFiles {
         }
     }
 
-    /// The blocks of a segment: its events, and then its contents. `None` if the file can't be read.
-    #[must_use]
-    pub fn read(&self, number: u64, offset: u64) -> Option<Blocks> {
-        Some(Blocks {
-            offset,
-            ..Blocks::open(&*self.disk, &self.path(number, DATA))?
-        })
+    /// The blocks of a segment: its events, and then its contents. `None` if the file is lost or damaged.
+    ///
+    /// # Errors
+    /// If the process lacks descriptors or memory at the moment.
+    pub fn read(&self, number: u64, offset: u64) -> io::Result<Option<Blocks>> {
+        Ok(Blocks::open(&*self.disk, &self.path(number, DATA))?.map(|it| Blocks { offset, ..it }))
     }
 
     /// Saves a segment, and returns its file number and offset.
@@ -295,6 +310,25 @@ mod tests {
     use crate::encryption::tests::disks;
 
     #[test]
+    fn a_lack_of_descriptors_is_not_damage() {
+        struct Exhausted(crate::sim_disk::SimDisk);
+        impl crate::disk::layer::DiskLayer for Exhausted {
+            fn inner(&self) -> &dyn Disk {
+                &self.0
+            }
+            fn open_file(&self, _: &Path, _: OpenMode) -> io::Result<Box<dyn DiskFile>> {
+                Err(Errno::MFILE.into())
+            }
+        }
+        let disk: Arc<dyn Disk> = Arc::new(Exhausted(Default::default()));
+        assert!(
+            ChangeFiles::find(&disk, Path::new("/d"))
+                .read(1, 0)
+                .is_err()
+        );
+    }
+
+    #[test]
     fn segments_are_read_back_unchanged_or_not_at_all() {
         for sim in disks() {
             let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(sim.clone()), Path::new("/d"));
@@ -306,7 +340,7 @@ mod tests {
                 let (files, mut found) = (ChangeFiles::find(&disk, root), Vec::new());
                 files.read_indexes(|number, offset, summary| {
                     found.push(summary.to_vec());
-                    found.extend(files.read(number, offset).into_iter().flatten());
+                    found.extend(files.read(number, offset).unwrap().into_iter().flatten());
                 });
                 found
             };

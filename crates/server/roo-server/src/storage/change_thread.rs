@@ -122,7 +122,11 @@ impl ChangeThread {
         let Some(Location { file, offset }) = segment.location else {
             return;
         };
-        let loaded = self.files.read(file, offset).and_then(|mut blocks| {
+        // After an error, the reader asks again.
+        let Ok(blocks) = self.files.read(file, offset) else {
+            return;
+        };
+        let loaded = blocks.and_then(|mut blocks| {
             segment.events = Some(Arc::new(Events::decode(&blocks.next()?, &segment.summary)?));
             if parts == Parts::EventsAndContents {
                 segment.contents = Some(blocks.next()?.into());
