@@ -19,6 +19,13 @@ impl ChangeBuffer {
         self.sealed_after(self.offered).next()
     }
 
+    /// Whether a sealed segment up to `zxid` waits to be saved.
+    #[must_use]
+    pub fn has_unsaved(&self, zxid: Zxid) -> bool {
+        self.next_to_save()
+            .is_some_and(|it| it.summary.last.0 <= zxid)
+    }
+
     /// Records where a segment was saved, if anywhere. It may have been evicted meanwhile.
     pub fn on_saved(&mut self, summary: &Summary, location: Option<Location>) {
         if let Ok(index) = self

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
-use roo_proto::ids::Time;
+use roo_proto::ids::{Time, Zxid};
 use roo_state::change_buffer::{Events, Location, Parts, Segment};
 use roo_store::change_files::ChangeFiles;
 use roo_telemetry::counters::Counters;
@@ -19,6 +19,26 @@ use crate::storage::disk_space::can_spare;
 const FILES: u64 = 32;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a snapshot waits for the changes before it, and how often it looks.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
+const SAVE_POLL: Duration = Duration::from_millis(2);
+
+/// Waits until the sealed changes up to `zxid` are saved. A start from a snapshot at `zxid` couldn't
+/// recompute them, and would lose the whole history.
+pub(super) fn await_saved(shared: &StorageContext, zxid: Zxid) {
+    let began = Instant::now();
+    while shared
+        .state
+        .read_any_time()
+        .change_buffer()
+        .has_unsaved(zxid)
+        && began.elapsed() < SAVE_TIMEOUT
+        && !shared.stopping.load(Ordering::SeqCst)
+    {
+        std::thread::park_timeout(SAVE_POLL);
+    }
+}
 
 pub(crate) struct ChangeThread {
     shared: Arc<StorageContext>,

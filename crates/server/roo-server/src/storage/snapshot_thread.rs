@@ -384,6 +384,7 @@ impl SnapshotThread {
             }
             let _ = pause(Pause::AfterPart);
         }
+        super::change_thread::await_saved(&self.shared, zxid);
         let complete = Instant::now();
         while publisher.must_wait(generation, zxid, limits::SNAPSHOT_POLL) && !self.is_stopping() {
             let waited = complete.elapsed();
