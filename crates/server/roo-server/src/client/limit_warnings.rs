@@ -73,7 +73,8 @@ pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
 pub(super) fn report_gap(shared: &Shared, conn: &Connection, now: Time) {
     Counters::inc(&shared.stats.counters.change_history);
     let text = "a client may have missed changes: its position is older than the history; unless \
-                this server has just started or caught up, raise changeHistoryBytes";
+                this server has just started or caught up, raise changeHistoryAgeMs and \
+                changeHistoryDiskBytes";
     warn(&shared.clients.warnings.change_buffer, conn, now, text);
 }
 
