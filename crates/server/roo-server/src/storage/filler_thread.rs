@@ -15,8 +15,13 @@ use crate::storage::disk_space::can_spare;
 /// The size of one write. A sync of the log may have to wait for it.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Larger batches gain less from the zeros than writing them costs.
-const MAX_BATCH_BYTES: usize = 192 << 10;
+/// The zeros for a batch save the latency of the journal's writes, so they only pay off if a
+/// typical volume transfers them within that latency. This is its bandwidth.
+const BYTES_PER_MICROSECOND: u128 = 96;
+
+/// The range of latencies that matter: batches of 8 KB always cause zeros, and over 192 KB never.
+const MIN_LATENCY: Duration = Duration::from_micros(84);
+const MAX_LATENCY: Duration = Duration::from_millis(2);
 
 /// While the log has no filled space, its syncs are slow anyway, and larger writes end that sooner.
 const URGENT_PIECE_BYTES: usize = 256 << 10;
@@ -45,6 +50,8 @@ pub(crate) struct Piece {
 pub(super) struct Pacer {
     pieces: SyncSender<Piece>,
     syncs: u64,
+    /// The fastest recent sync. It rises slowly, so that an outlier is forgotten.
+    latency: Duration,
     /// The zeros per byte of the log that complete a file within the shortest interval between snapshots.
     percent: usize,
     /// The zeros that are due, in bytes.
@@ -60,6 +67,7 @@ impl Pacer {
             Self {
                 pieces,
                 syncs: 0,
+                latency: MAX_LATENCY,
                 percent: if is_snap_count_configured { 250 } else { 150 },
                 due: 0,
                 recent_bytes: 0,
@@ -70,10 +78,14 @@ impl Pacer {
     }
 
     /// While the log `has_filled_space`, the next one only has to be ready by the next snapshot.
-    pub(super) fn on_sync(&mut self, batch: SyncGroup, has_filled_space: bool) {
+    pub(super) fn on_sync(&mut self, batch: SyncGroup, took: Duration, has_filled_space: bool) {
         let bytes = batch.bytes + batch.records * RECORD_OVERHEAD;
         self.syncs += 1;
-        if bytes > MAX_BATCH_BYTES {
+        self.latency = took
+            .min(self.latency + self.latency / 256)
+            .clamp(MIN_LATENCY, MAX_LATENCY);
+        if bytes as u128 > self.latency.as_micros() * BYTES_PER_MICROSECOND {
+            self.due = 0;
             return;
         }
         let divisor = if self.recent_records > RECENT_RECORDS {
@@ -166,7 +178,7 @@ mod tests {
 
     #[test]
     fn only_a_steady_flow_of_small_batches_causes_zeros() {
-        let pieces = |syncs, bytes, has_filled_space| {
+        let pieces = |syncs, bytes, micros, has_filled_space| {
             let (mut pacer, pieces) = Pacer::new(false);
             let batch = SyncGroup {
                 records: 1,
@@ -174,13 +186,20 @@ mod tests {
                 ..SyncGroup::default()
             };
             let after_sync = |_| {
-                pacer.on_sync(batch, has_filled_space);
+                pacer.on_sync(batch, Duration::from_micros(micros), has_filled_space);
                 pieces.try_iter().count()
             };
             (0..syncs).map(after_sync).sum::<usize>()
         };
-        assert_eq!(pieces(999, 1000, false), 0);
-        assert_eq!(pieces(2000, 1 << 20, false), 0);
-        assert_eq!([false, true].map(|it| pieces(2000, 1000, it)), [61, 23]);
+        assert_eq!(pieces(999, 1000, 2000, false), 0);
+        assert_eq!(pieces(2000, 1 << 20, 2000, false), 0);
+        assert_eq!(
+            [200, 2000].map(|it| pieces(2000, 60_000, it, false) > 0),
+            [false, true]
+        );
+        assert_eq!(
+            [false, true].map(|it| pieces(2000, 1000, 200, it)),
+            [61, 23]
+        );
     }
 }

@@ -375,7 +375,11 @@ impl LogSyncer {
         let event = Event::LogDurable { upto: last };
         self.shared.inbox.push(Input::Event(event));
         if let Some(pacer) = &mut self.pacer {
-            pacer.on_sync(batch, self.worker.store().log().has_filled_space(0));
+            pacer.on_sync(
+                batch,
+                began.elapsed(),
+                self.worker.store().log().has_filled_space(0),
+            );
         }
     }
 
