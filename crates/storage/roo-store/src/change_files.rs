@@ -30,7 +30,11 @@ const INDEX: &str = "index";
 const BLOCK_HEADER_LEN: usize = 8;
 
 /// A sync of the log may have to wait for one write. The page cache would write many megabytes at once.
-const MAX_WRITE_BYTES: usize = 64 << 10;
+const SMALL_WRITE_BYTES: usize = 64 << 10;
+
+/// When segments follow each other this closely, the number of writes matters more than their size.
+const BUSY_INTERVAL_MS: u64 = 15;
+const MAX_WRITE_BYTES: usize = 512 << 10;
 
 /// A data file together with its index.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +60,7 @@ impl Writer {
         Ok(Self { file, cipher })
     }
 
-    fn append(&mut self, blocks: &[&[u8]]) -> io::Result<()> {
+    fn append(&mut self, blocks: &[&[u8]], write_bytes: usize) -> io::Result<()> {
         let mut out = Vec::with_capacity(
             blocks
                 .iter()
@@ -83,7 +87,8 @@ impl Writer {
                     .as_flattened(),
             );
         }
-        self.file.append(&out)
+        out.chunks(write_bytes)
+            .try_for_each(|it| self.file.append(it))
     }
 }
 
@@ -258,6 +263,15 @@ impl ChangeFiles {
         contents: &[u8],
         now: WallTime,
     ) -> io::Result<(u64, u64)> {
+        let is_busy = self
+            .files
+            .get(&self.newest)
+            .is_some_and(|it| now.0.abs_diff(it.modified.0) <= BUSY_INTERVAL_MS);
+        let write_bytes = if is_busy {
+            MAX_WRITE_BYTES
+        } else {
+            SMALL_WRITE_BYTES
+        };
         let (mut data, mut index) = match self.open.take() {
             Some(open) => open,
             None => {
@@ -276,8 +290,8 @@ impl ChangeFiles {
             }
         };
         let offset = data.file.end();
-        data.append(&[events, contents])?;
-        index.append(&[&[&offset.to_be_bytes(), summary].concat()])?;
+        data.append(&[events, contents], write_bytes)?;
+        index.append(&[&[&offset.to_be_bytes(), summary].concat()], write_bytes)?;
         self.files.insert(
             self.newest,
             FileInfo {
