@@ -120,6 +120,17 @@ pub fn is_under(path: &str, ancestor: &str) -> bool {
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// The names in a path, from the root down. They end before the first empty one.
+#[inline]
+pub fn names(mut path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    core::iter::from_fn(move || {
+        let rest = path.strip_prefix(b"/")?;
+        let name;
+        (name, path) = rest.split_at_checked(memchr::memchr(b'/', rest).unwrap_or(rest.len()))?;
+        (!name.is_empty()).then_some(name)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -46,7 +46,10 @@ pub struct AclTable {
     /// The ACLs that were copied from another table, by the memory address of their shared list.
     /// They aren't in `by_list`.
     by_address: HashMap<usize, AclId>,
+    /// The result of the last lookup. Comparing it is cheaper than hashing, and most nodes share an ACL.
+    recent: Option<AclId>,
     open: Arc<[Acl]>,
+
     /// ACLs without references. They can still be looked up until [`AclTable::sweep`].
     dead: Vec<AclId>,
     next_key: i64,
@@ -63,6 +66,7 @@ impl Default for AclTable {
             free: Vec::new(),
             by_list: HashMap::new(),
             by_address: HashMap::new(),
+            recent: None,
             dead: Vec::new(),
             next_key: 1,
             bytes: 0,
@@ -182,8 +186,11 @@ impl AclTable {
 
     /// Interns a list and adds a reference to it.
     pub(crate) fn acquire(&mut self, list: &Arc<[Acl]>) -> AclId {
-        if let Some(id) = self.by_list.get(list) {
-            let id = *id;
+        let recent = self
+            .recent
+            .filter(|id| self.entry(*id).is_some_and(|it| it.list == *list));
+        if let Some(id) = recent.or_else(|| self.by_list.get(list).copied()) {
+            self.recent = Some(id);
             self.retain(id);
             return id;
         }
@@ -208,7 +215,11 @@ impl AclTable {
         let Some(original) = from.entry(id) else {
             return AclId::OPEN;
         };
-        let existing = self.by_address.get(&original.address()).copied();
+        let recent = self.recent.filter(|id| {
+            self.entry(*id)
+                .is_some_and(|it| it.address() == original.address())
+        });
+        let existing = recent.or_else(|| self.by_address.get(&original.address()).copied());
         let copy = existing.unwrap_or_else(|| {
             let copy = self.insert_entry(Entry {
                 references: 0,
@@ -217,6 +228,7 @@ impl AclTable {
             self.by_address.insert(original.address(), copy);
             copy
         });
+        self.recent = Some(copy);
         self.retain(copy);
         copy
     }

@@ -247,20 +247,19 @@ impl State {
         };
         let node = self.tree.insert(parent, &new);
         // Return the stat before the quota's counts are written, which may change this node.
-        let created_stat = self.tree.stat(node);
-        let bytes = data.as_ref().map_or(0, Bytes::len);
-        self.on_created_for_quota(&path);
-        let ephemeral = self.is_ephemeral(owner);
-        let delta = QuotaOp::Create { bytes, ephemeral }.usage();
-        self.count_for_quota(&path, delta);
         let result = if op == op_code::CREATE {
             WriteResult::Created { path: path.clone() }
         } else {
             WriteResult::CreatedStat {
                 path: path.clone(),
-                stat: created_stat,
+                stat: self.tree.stat(node),
             }
         };
+        let bytes = data.as_ref().map_or(0, Bytes::len);
+        self.on_created_for_quota(&path);
+        let ephemeral = self.is_ephemeral(owner);
+        let delta = QuotaOp::Create { bytes, ephemeral }.usage();
+        self.count_for_quota(&path, delta);
         let applied = AppliedChange::new(header.zxid, ChangeKind::Created, &path, Some(node));
         self.change_buffer
             .record(&self.tree, applied.with_parent(parent));
@@ -304,12 +303,15 @@ impl State {
         op: i32,
         on_change: &mut ChangeSink<'_>,
     ) -> ApplyResult {
-        let (parent_path, _) = path::split(&path).ok_or(ErrorCode::NO_NODE)?;
-        let parent = self.tree.find(parent_path).ok_or(ErrorCode::NO_NODE)?;
+        let node = self.tree.find(&path);
+        let parent = node
+            .and_then(|it| self.tree.parent(it))
+            .or_else(|| self.tree.find(path::split(&path)?.0))
+            .ok_or(ErrorCode::NO_NODE)?;
         if self.tree.persisted(parent).pzxid < zxid.0 {
             self.tree.change_stat(parent, |stat| stat.pzxid = zxid.0);
         }
-        let node = self.tree.find(&path).ok_or(ErrorCode::NO_NODE)?;
+        let node = node.ok_or(ErrorCode::NO_NODE)?;
         if node == ROOT {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }

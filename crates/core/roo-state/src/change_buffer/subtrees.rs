@@ -11,8 +11,7 @@ pub(super) const ALL_BUCKETS: usize = DEPTHS * BUCKETS;
 
 /// The buckets of the subtrees that contain a path.
 pub(super) fn buckets(path: &[u8]) -> impl Iterator<Item = usize> {
-    let names = path.split(|byte| *byte == b'/').skip(1);
-    let names = names.take_while(|name| !name.is_empty()).take(DEPTHS);
+    let names = roo_proto::path::names(path).take(DEPTHS);
     names.enumerate().scan(0u64, |hash, (depth, name)| {
         let mix = |hash: u64, word: u64| {
             (hash.rotate_left(29) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use roo_proto::ids::{SessionId, WallTime};
-use roo_proto::path::{is_under, split};
+use roo_proto::path::{is_under, names, split};
 use roo_proto::txn::TxnHeader;
 use roo_state::state::Change;
 use roo_status::events::Kind;
@@ -116,7 +116,7 @@ impl Removals {
         if let Entry::Occupied(run) = self.runs.entry(session)
             && (run.get().is_recursive || run.get().nodes < NOTABLE_NODES)
             && !is_under(path, &run.get().top)
-            && path.split('/').nth(1) != run.get().top.split('/').nth(1)
+            && names(path.as_bytes()).next() != names(run.get().top.as_bytes()).next()
         {
             let run = run.remove();
             self.finish_run(session, run);
