@@ -1,4 +1,4 @@
-//! The results that users see first: three tables and a chart in the book.
+//! The results that users see first: tables and a chart in the book.
 
 use std::fs;
 
@@ -35,20 +35,28 @@ const fn line(key: (&'static str, &'static str), title: &'static str, setup: &'s
     }
 }
 
-/// The first table: what most users run.
+/// What most users run.
+#[rustfmt::skip]
+const VOLUMES: &[Line] = &[
+    line(("volumes-50x1", RATE), "Writes per second", "50 clients").in_chart(),
+    line(("volumes-50x1", P99), "Write latency, p99", "50 clients").in_chart(),
+    line(("volumes-random", P99), "Write latency, p99", "1,000 a second").in_chart(),
+];
+
+/// A library delays the syncs.
 #[rustfmt::skip]
 const CLOUD: &[Line] = &[
-    line(("cloud-get-50x10", PER_CPU), "Reads per CPU-second", "50 busy clients").in_chart(),
+    line(("cloud-get-50x10", PER_CPU), "Reads per CPU-second", "50 busy clients"),
     line(("cloud-set-50x10", PER_CPU), "Writes per CPU-second", "50 busy clients"),
-    line(("cloud-set-50x10", RATE), "Writes per second", "50 busy clients").in_chart(),
-    line(("cloud-read90-50x10", RATE), "Requests per second", "90 % reads").in_chart(),
-    line(("cloud-set-8x1", P50), "Write latency, median", "8 clients").in_chart(),
+    line(("cloud-set-50x10", RATE), "Writes per second", "50 busy clients"),
+    line(("cloud-read90-50x10", RATE), "Requests per second", "90 % reads"),
+    line(("cloud-set-8x1", P50), "Write latency, median", "8 clients"),
     line(("cloud-set-8x1", P99), "Write latency, p99", "8 clients"),
     line(("sync-ensemble", P99), "Write latency, p99", "1,000 writes a second at random times"),
     line(("sync-links", P99), "Write latency, p99", "the same, with 1 ms between the servers"),
 ];
 
-/// The second table: the machine's own disk.
+/// The machine's own disk.
 #[rustfmt::skip]
 const LOCAL: &[Line] = &[
     line(("get-50x10", PER_CPU), "Reads per CPU-second", "one server").in_chart(),
@@ -56,11 +64,11 @@ const LOCAL: &[Line] = &[
     line(("set-50x10", PER_CPU), "Writes per CPU-second", "one server"),
     line(("tls-set-50x10", PER_CPU), "Writes per CPU-second", "one server, TLS"),
     line(("ensemble-set-50x10", PER_CPU), "Writes per CPU-second", "three servers"),
-    line(("set-50x10", RATE), "Writes per second", "one server").in_chart(),
-    line(("ensemble-set-50x10", RATE), "Writes per second", "three servers").in_chart(),
+    line(("set-50x10", RATE), "Writes per second", "one server"),
+    line(("ensemble-set-50x10", RATE), "Writes per second", "three servers"),
     line(("create-8x1", P50), "Create latency, median", "one server"),
     line(("create-8x1", P99), "Create latency, p99", "one server"),
-    line(("ensemble-set-8x1", P50), "Write latency, median", "three servers").in_chart(),
+    line(("ensemble-set-8x1", P50), "Write latency, median", "three servers"),
     line(("ensemble-set-8x1", P99), "Write latency, p99", "three servers"),
     line(("fanout", P50), "Time to notify 1,000 watchers", "one server"),
     line(("start", RSS_EMPTY), "Memory", "empty server").in_chart(),
@@ -71,7 +79,7 @@ const LOCAL: &[Line] = &[
 const ONE_STORM: &str = "one server, 5,000 watchers";
 const LARGE_STORM: &str = "three servers, 39,000 watchers";
 
-/// The third table: what a watch storm does to other clients.
+/// What a watch storm does to other clients.
 #[rustfmt::skip]
 const STORM: &[Line] = &[
     line(("storm", WRITE_P99), "Another client's writes, p99", ONE_STORM),
@@ -136,6 +144,7 @@ fn sources<'a>(record: &'a Record, lines: &[Measured]) -> Sources<'a> {
 fn tables(record: &Record) -> String {
     let (mut text, mut all) = (String::new(), Vec::new());
     for (heading, lines) in [
+        ("Three servers on cloud volumes", VOLUMES),
         ("Three servers with 2 ms per sync", CLOUD),
         ("With a fast local disk", LOCAL),
         ("In a watch storm", STORM),
@@ -160,20 +169,12 @@ fn table(record: &Record, lines: &[Measured]) -> String {
     text
 }
 
-/// The loads of the first table that has results, and an empty server.
 fn chart(record: &Record) -> String {
-    let [mut lines, local] = [CLOUD, LOCAL].map(|lines| {
-        let mut lines = measured(record, lines);
-        lines.retain(|(line, _)| line.is_in_chart);
-        lines
-    });
-    let setup = if lines.is_empty() {
-        lines = local;
-        "Values of 1 KB; writes are synced to disk."
-    } else {
-        lines.extend(local.into_iter().filter(|(line, _)| line.key.0 == "start"));
-        "The loads use three servers, 2 ms per sync and values of 1 KB."
-    };
+    let mut lines = [VOLUMES, LOCAL]
+        .map(|lines| measured(record, lines))
+        .concat();
+    lines.retain(|(line, _)| line.is_in_chart);
+    let setup = "Writes of 1 KB go to three servers on emulated cloud volumes.";
     let sources = sources(record, &lines);
     let panels = lines.iter().map(|(line, values)| Panel {
         title: line.title.to_owned(),
@@ -198,7 +199,7 @@ mod tests {
 
     #[test]
     fn every_line_is_measured() {
-        for line in CLOUD.iter().chain(LOCAL).chain(STORM) {
+        for line in VOLUMES.iter().chain(CLOUD).chain(LOCAL).chain(STORM) {
             let is_goal = GOALS.iter().any(|goal| (goal.row, goal.figure) == line.key);
             assert!(is_goal, "{:?}", line.key);
         }
