@@ -201,7 +201,7 @@ impl Learner {
 
     /// Whether a notification from the elected server shows that it doesn't lead.
     ///
-    /// Before LEADERINFO, that is so if it's looking in a later round, can't be reached by a
+    /// Before LEADERINFO, that is so if it's looking in a later round, votes for a better candidate, can't be reached by a
     /// quorum, or follows another server. Afterwards, it must be looking and have adopted this
     /// epoch, which rules out a delayed notification from its election. Its link may stay open for
     /// a while in either case.
@@ -212,7 +212,12 @@ impl Learner {
         );
         let has_given_up = match notification.state {
             PeerState::Looking => {
-                notification.round > server.vote_round
+                // Within a round, a server never returns to a lower vote.
+                let prefers_other = notification.round == server.vote_round
+                    && notification.vote > server.vote
+                    && server.connectivity.is_eligible(notification.vote.leader);
+                prefers_other
+                    || notification.round > server.vote_round
                     || notification.report.is_some_and(|it| it.is_cut_off)
             }
             PeerState::Following | PeerState::Observing => {

@@ -206,3 +206,21 @@ fn a_leader_that_has_missed_a_forced_recovery_skips_its_epochs_too() {
     }
     assert_eq!(zab.status().epoch, 1002);
 }
+
+#[test]
+fn a_follower_does_not_wait_for_a_candidate_that_has_switched_to_a_better_one() {
+    let (mut zab, mut effects) =
+        started(config(ServerId(1)), recovered(ensemble(0, &[1, 2, 3], &[])));
+    let mut state_after = |from, leader| {
+        zab.handle(
+            Time(1),
+            notified(from, PeerState::Looking, 1, leader, 3),
+            &mut effects,
+        );
+        zab.state()
+    };
+    state_after(2, 2);
+    assert_eq!(state_after(3, 2), PeerState::Following);
+    assert_eq!(state_after(2, 2), PeerState::Following);
+    assert_eq!(state_after(2, 3), PeerState::Looking);
+}
