@@ -99,7 +99,7 @@ impl Context<'_> {
 /// A kind of abuse.
 struct Abuse {
     name: &'static str,
-    /// Limit for the server's peak resident memory in MiB.
+    /// Limit for the server's peak resident memory in MiB, as [`peak_mib`] counts it.
     memory_limit: u64,
     /// An additional line for zoo.cfg.
     line: &'static str,
@@ -249,7 +249,7 @@ fn run_abuse(abuse: &Abuse, connections: usize, control: Duration) -> Result<Str
     let output = server.output();
     let measured = measured.with_context(|| format!("the server says: {output}"))?;
     let latencies = latencies.context("the bystander")?;
-    let peak = status_of(server.pid())?.peak_resident_bytes >> 20;
+    let peak = peak_mib(server.pid())?;
     ensure!(
         !output.contains("ERROR") && !output.contains("panicked"),
         "the server complains:\n{output}"
@@ -277,4 +277,15 @@ fn run_abuse(abuse: &Abuse, connections: usize, control: Duration) -> Result<Str
         latencies.slowest_handshake.as_millis(),
         abuse.memory_limit
     ))
+}
+
+/// The peak resident memory, in which the program's own pages count as at most 42 MiB. Depending on
+/// the page cache, an idle debug build has between 42 and 57 MiB of them mapped.
+fn peak_mib(pid: u32) -> Result<u64> {
+    const PROGRAM_MIB: u64 = 42;
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mut words = status.split_whitespace().skip_while(|it| *it != "RssFile:");
+    let mapped_kib: u64 = words.nth(1).unwrap_or("0").parse()?;
+    let excess = (mapped_kib >> 10).saturating_sub(PROGRAM_MIB);
+    Ok((status_of(pid)?.peak_resident_bytes >> 20).saturating_sub(excess))
 }
