@@ -67,7 +67,8 @@ impl<'a> Reader<'a> {
         self.rest
     }
 
-    fn take(&mut self, n: usize) -> Result<&'a [u8]> {
+    /// The next `n` bytes.
+    pub fn take(&mut self, n: usize) -> Result<&'a [u8]> {
         let (head, tail) = self
             .rest
             .split_at_checked(n)

@@ -9,6 +9,7 @@
 mod acl_history;
 mod encoding;
 pub(crate) mod fingerprints;
+mod logged_values;
 mod saving;
 mod segment;
 mod subtrees;
@@ -24,6 +25,7 @@ use roo_proto::ids::Zxid;
 use self::acl_history::AclHistory;
 use self::encoding::Content;
 use self::fingerprints::Fingerprints;
+use self::logged_values::is_logged;
 pub use self::saving::SavedSegments;
 pub(crate) use self::segment::{Entry, View};
 pub use self::segment::{Events, Location, Parts, Segment, SegmentLoader, Summary};
@@ -91,6 +93,8 @@ struct OpenSegment {
     contents: Vec<u8>,
     subtrees: Subtrees,
     transactions: usize,
+    /// See [`Summary::logged_bytes`].
+    logged_bytes: u64,
     /// Whether the current transaction is too large to be recorded.
     has_overflowed: bool,
 }
@@ -123,6 +127,8 @@ pub struct ChangeBuffer {
     /// The memory of the sealed segments' events and contents.
     event_bytes: usize,
     content_bytes: usize,
+    /// The sum of the sealed segments' [`Summary::logged_bytes`].
+    logged_bytes: u64,
     /// The server has tried to save the segments up to this zxid.
     offered: Zxid,
     pub(crate) fingerprints: Fingerprints,
@@ -229,12 +235,12 @@ impl ChangeBuffer {
             parent: change.parent.map(|it| tree.stat(it)),
             node: change.node.map(|it| (tree.stat(it), tree.data(it))),
         };
-        let data_bytes = content
-            .node
-            .and_then(|(_, data)| data)
-            .map_or(0, <[u8]>::len);
+        let data_bytes = content.data_len();
         if open.contents.len() + data_bytes <= self.section_bytes {
             content.encode(&mut open.contents, zxid);
+            if is_logged(kind, path, data_bytes) {
+                open.logged_bytes += data_bytes as u64;
+            }
         }
         let Events {
             entries,
@@ -304,6 +310,7 @@ impl ChangeBuffer {
             last: position(last),
             numbers: open.first..self.open.first,
             subtrees: open.subtrees,
+            logged_bytes: open.logged_bytes,
         };
         open.events.fingerprints = self.fingerprints.since(open.after);
         // The next segment is probably like this one, and growing its buffers would copy them.
@@ -324,6 +331,7 @@ impl ChangeBuffer {
         open.events.paths.shrink_to_fit();
         self.event_bytes += open.events.memory();
         self.content_bytes += open.contents.len();
+        self.logged_bytes += open.logged_bytes;
         self.sealed.push_back(Segment {
             summary,
             events: Some(Arc::new(open.events)),
@@ -384,6 +392,7 @@ impl ChangeBuffer {
         (0..count).for_each(|index| self.unload(index));
         for Segment { summary, .. } in self.sealed.drain(..count) {
             self.evicted = summary.last.0;
+            self.logged_bytes -= summary.logged_bytes;
             for bucket in summary.subtrees.iter() {
                 let subtree = &mut self.subtrees[bucket];
                 subtree.evicted = subtree.changed.min(self.evicted);

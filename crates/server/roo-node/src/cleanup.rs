@@ -25,7 +25,9 @@ pub struct PurgePolicy {
 /// Makes room on a full disk: removes the change history, and files that a leader's history replaced
 /// more than a day ago.
 pub fn make_room(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
-    roo_store::change_files::remove_all(disk, dir.root());
+    if let Err(error) = roo_store::change_files::remove_all(disk, dir.root()) {
+        tracing::warn!(%error, "cannot remove the change history");
+    }
     let before = now.0.saturating_sub(REPLACED_RETENTION_MS);
     for path in replaced_files::remove_before(disk, dir, &file_timestamp(WallTime(before))) {
         tracing::warn!(

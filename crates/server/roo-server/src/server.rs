@@ -66,9 +66,10 @@ pub use crate::start_error::StartError;
 use crate::storage::backup::BackupThread;
 use crate::storage::change_thread::ChangeThread;
 use crate::storage::host::ServerHost;
+use crate::storage::purge::Purge;
 use crate::storage::scrub_thread::ScrubThread;
 use crate::storage::snapshot_requests::SnapshotRequester;
-use crate::storage::snapshot_thread::{Purge, SnapshotInput, SnapshotThread};
+use crate::storage::snapshot_thread::{SnapshotInput, SnapshotThread};
 use crate::storage::storage_thread::Storage;
 pub use data::{CheckedData, check_data, purge_data};
 use data::{StoredData, open_dir};
@@ -220,6 +221,7 @@ impl BoundServer {
             disk_usage: DiskUsageCache::default(),
             scrub: Arc::default(),
             segments: Arc::default(),
+            log_index: Arc::default(),
             salvage: Arc::default(),
             has_digest_mismatch: false.into(),
             session_secrets: passwords.secrets,

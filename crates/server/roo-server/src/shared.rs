@@ -24,6 +24,7 @@ pub(crate) mod inbox;
 pub mod io_handle;
 pub(crate) mod large_writes;
 pub mod local;
+pub(crate) mod log_index;
 pub mod peer_table;
 pub mod recent_disconnects;
 pub(crate) mod removals;
@@ -90,6 +91,7 @@ pub struct Shared {
     pub(crate) disk_usage: DiskUsageCache,
     pub(crate) scrub: Arc<ScrubState>,
     pub(crate) segments: Arc<SegmentCache>,
+    pub(crate) log_index: Arc<Mutex<log_index::LogIndex>>,
     /// The records that this server offers to others whose logs are damaged.
     pub(crate) salvage: Arc<salvage::Source>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].

@@ -11,11 +11,13 @@
 //! - [`disk_space`][]: warns of full disks
 
 pub(crate) mod backup;
+mod change_contents;
 pub(crate) mod change_thread;
 pub mod disk_space;
 mod filler_thread;
 pub(crate) mod host;
 pub mod loading;
+pub(crate) mod purge;
 
 pub(crate) mod scrub_thread;
 pub mod snapshot_requests;
@@ -31,7 +33,7 @@ use roo_proto::acl::Id;
 use roo_state::rules::{ReadLimits, Rules};
 use roo_store::log::writer::LogOptions;
 
-use self::snapshot_thread::Purge;
+use self::purge::Purge;
 
 /// Free bytes that a server needs on its disk to accept writes. With less, its first client could
 /// make it stop.

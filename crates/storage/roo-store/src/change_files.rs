@@ -14,12 +14,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::{WallTime, Zxid};
-use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, OpenMode, read_full_at};
 use crate::encryption::{self, Content, FileCipher, Nonces};
+use crate::error::{IoContext, StoreError};
 use crate::keys::Keys;
-use crate::log::append_file::AppendFile;
 
 /// The header of a file that isn't encrypted.
 const MAGIC: [u8; 8] = *b"ROOCHNG1";
@@ -29,12 +28,9 @@ const DATA: &str = "data";
 const INDEX: &str = "index";
 const BLOCK_HEADER_LEN: usize = 8;
 
-/// A sync of the log may have to wait for one write. The page cache would write many megabytes at once.
-const SMALL_WRITE_BYTES: usize = 64 << 10;
-
-/// When segments follow each other this closely, the number of writes matters more than their size.
-const BUSY_INTERVAL_MS: u64 = 15;
-const MAX_WRITE_BYTES: usize = 512 << 10;
+/// A file is flushed whenever it has grown by this much. Each write to the disk may delay a sync of the
+/// log: smaller ones would do so more often, and the page cache's own for much longer.
+const FLUSH_BYTES: u64 = 256 << 10;
 
 /// A data file together with its index.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +40,8 @@ pub struct FileInfo {
 }
 
 struct Writer {
-    file: AppendFile,
+    file: Box<dyn DiskFile>,
+    end: u64,
     cipher: Option<FileCipher>,
 }
 
@@ -56,11 +53,16 @@ impl Writer {
             .transpose()?
             .unzip();
         let header = header.as_ref().map_or(&MAGIC[..], |it| it);
-        let file = AppendFile::create(disk, path, OpenMode::CreateDirect, MAX_WRITE_BYTES, header)?;
-        Ok(Self { file, cipher })
+        let mut file = disk.open(path, OpenMode::Create)?;
+        file.write_at(0, header)?;
+        Ok(Self {
+            file,
+            end: header.len() as u64,
+            cipher,
+        })
     }
 
-    fn append(&mut self, blocks: &[&[u8]], write_bytes: usize) -> io::Result<()> {
+    fn append(&mut self, blocks: &[&[u8]]) -> io::Result<()> {
         let mut out = Vec::with_capacity(
             blocks
                 .iter()
@@ -73,7 +75,7 @@ impl Writer {
             match &self.cipher {
                 Some(cipher) => cipher.seal(
                     &mut Nonces::random()?,
-                    self.file.end() + start as u64,
+                    self.end + start as u64,
                     block,
                     &mut out,
                 )?,
@@ -87,8 +89,14 @@ impl Writer {
                     .as_flattened(),
             );
         }
-        out.chunks(write_bytes)
-            .try_for_each(|it| self.file.append(it))
+        let begin = self.end;
+        self.file.write_at(begin, &out)?;
+        self.end += out.len() as u64;
+        if self.end / FLUSH_BYTES > begin / FLUSH_BYTES {
+            // This begins to write the new pages, without waiting for them or for the journal.
+            self.file.drop_cache();
+        }
+        Ok(())
     }
 }
 
@@ -103,16 +111,9 @@ pub struct Blocks {
 impl Blocks {
     /// Returns `None` unless the file is readable, and encrypted if and only if new ones are.
     /// Fails only if the process lacks resources, which says nothing about the file.
-    fn open(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
-        match disk.open(path, OpenMode::Read) {
-            Err(error)
-                if matches!(
-                    Errno::from_io_error(&error),
-                    Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
-                ) =>
-            {
-                Err(error)
-            }
+    fn open(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, StoreError> {
+        match disk.open(path, OpenMode::Read).at("open", path) {
+            Err(error) if error.is_lack_of_resources() => Err(error),
             file => Ok(file
                 .ok()
                 .and_then(|file| Self::after_header(disk, path, file))),
@@ -175,26 +176,37 @@ pub struct ChangeFiles {
 }
 
 /// The number, path and length of each of our files in `dir`.
-fn list(disk: &dyn Disk, dir: &Path) -> impl Iterator<Item = (u64, PathBuf, u64)> {
-    disk.list(dir)
-        .unwrap_or_default()
-        .into_iter()
-        .filter_map(move |entry| {
-            let (number, _) = entry
-                .name
-                .split_once('.')
-                .filter(|it| [DATA, INDEX].contains(&it.1))?;
-            Some((
-                number.parse::<u32>().ok()?.into(),
-                dir.join(&entry.name),
-                entry.len,
-            ))
-        })
+fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<(u64, PathBuf, u64)>, StoreError> {
+    let entries = unless_missing(disk.list(dir)).at("list", dir)?;
+    let files = entries.into_iter().filter_map(|entry| {
+        let (number, _) = entry
+            .name
+            .split_once('.')
+            .filter(|it| [DATA, INDEX].contains(&it.1))?;
+        Some((
+            number.parse::<u32>().ok()?.into(),
+            dir.join(&entry.name),
+            entry.len,
+        ))
+    });
+    Ok(files.collect())
 }
 
-/// Removes all files below the data directory `root`, as far as that is possible.
-pub fn remove_all(disk: &dyn Disk, root: &Path) {
-    list(disk, &root.join(DIR)).for_each(|(_, path, _)| drop(disk.remove(&path)));
+fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        result => result,
+    }
+}
+
+/// Removes the history below the data directory `root`.
+///
+/// # Errors
+/// If a file remains.
+pub fn remove_all(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
+    list(disk, &root.join(DIR))?
+        .iter()
+        .try_for_each(|(_, path, _)| unless_missing(disk.remove(path)).at("remove", path))
 }
 
 impl ChangeFiles {
@@ -202,7 +214,7 @@ impl ChangeFiles {
     #[must_use]
     pub fn find(disk: &Arc<dyn Disk>, root: &Path) -> Self {
         let (dir, mut files) = (root.join(DIR), BTreeMap::new());
-        for (number, path, len) in list(&**disk, &dir) {
+        for (number, path, len) in list(&**disk, &dir).unwrap_or_default() {
             let modified = disk.modified(&path).unwrap_or(WallTime(0));
             files
                 .entry(number)
@@ -229,6 +241,12 @@ impl ChangeFiles {
         &self.files
     }
 
+    /// The size of all files.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.files.values().map(|it| it.bytes).sum()
+    }
+
     /// Calls `f` with the file number, offset and summary of each segment, oldest first.
     pub fn read_indexes(&self, mut f: impl FnMut(u64, u64, &[u8])) {
         for number in self.files.keys() {
@@ -248,7 +266,7 @@ impl ChangeFiles {
     ///
     /// # Errors
     /// If the process lacks descriptors or memory at the moment.
-    pub fn read(&self, number: u64, offset: u64) -> io::Result<Option<Blocks>> {
+    pub fn read(&self, number: u64, offset: u64) -> Result<Option<Blocks>, StoreError> {
         Ok(Blocks::open(&*self.disk, &self.path(number, DATA))?.map(|it| Blocks { offset, ..it }))
     }
 
@@ -263,15 +281,6 @@ impl ChangeFiles {
         contents: &[u8],
         now: WallTime,
     ) -> io::Result<(u64, u64)> {
-        let is_busy = self
-            .files
-            .get(&self.newest)
-            .is_some_and(|it| now.0.abs_diff(it.modified.0) <= BUSY_INTERVAL_MS);
-        let write_bytes = if is_busy {
-            MAX_WRITE_BYTES
-        } else {
-            SMALL_WRITE_BYTES
-        };
         let (mut data, mut index) = match self.open.take() {
             Some(open) => open,
             None => {
@@ -289,13 +298,13 @@ impl ChangeFiles {
                 (create(DATA)?, create(INDEX)?)
             }
         };
-        let offset = data.file.end();
-        data.append(&[events, contents], write_bytes)?;
-        index.append(&[&[&offset.to_be_bytes(), summary].concat()], write_bytes)?;
+        let offset = data.end;
+        data.append(&[events, contents])?;
+        index.append(&[&[&offset.to_be_bytes(), summary].concat()])?;
         self.files.insert(
             self.newest,
             FileInfo {
-                bytes: data.file.end() + index.file.end(),
+                bytes: data.end + index.end,
                 modified: now,
             },
         );
@@ -308,13 +317,17 @@ impl ChangeFiles {
         self.open = None;
     }
 
-    /// Removes a file and its index. If that fails, the next start tries again.
-    pub fn remove(&mut self, number: u64) {
+    /// Removes a file and its index.
+    ///
+    /// # Errors
+    /// If the disk fails. The next start tries again.
+    pub fn remove(&mut self, number: u64) -> Result<(), StoreError> {
         self.open.take_if(|_| number == self.newest);
         self.files.remove(&number);
-        for extension in [INDEX, DATA] {
-            let _ = self.disk.remove(&self.path(number, extension));
-        }
+        [INDEX, DATA]
+            .map(|it| self.path(number, it))
+            .iter()
+            .try_for_each(|it| unless_missing(self.disk.remove(it)).at("remove", it))
     }
 }
 
@@ -331,7 +344,7 @@ mod tests {
                 &self.0
             }
             fn open_file(&self, _: &Path, _: OpenMode) -> io::Result<Box<dyn DiskFile>> {
-                Err(Errno::MFILE.into())
+                Err(rustix::io::Errno::MFILE.into())
             }
         }
         let disk: Arc<dyn Disk> = Arc::new(Exhausted(Default::default()));
@@ -371,7 +384,7 @@ mod tests {
                     sim.flip(&path, offset, 0x81);
                 }
             }
-            remove_all(&*disk, root);
+            remove_all(&*disk, root).unwrap();
             assert_eq!(sim.files(), []);
         }
     }

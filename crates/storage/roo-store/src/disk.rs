@@ -102,6 +102,10 @@ pub trait Disk: Send + Sync {
     fn file_id(&self, _dir: &Path) -> io::Result<String> {
         Ok(String::new())
     }
+    /// The space that a file takes, without its holes; `None` if that's unknown.
+    fn allocated_bytes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
     /// When a file was last changed.
     fn modified(&self, _path: &Path) -> io::Result<WallTime> {
         Ok(WallTime(0))
@@ -347,6 +351,10 @@ impl Disk for OsDisk {
             metadata.ino(),
             roo_os::disk::file_system_id(dir)
         ))
+    }
+
+    fn allocated_bytes(&self, path: &Path) -> Option<u64> {
+        Some(path.metadata().ok()?.blocks() * 512)
     }
 
     fn modified(&self, path: &Path) -> io::Result<WallTime> {

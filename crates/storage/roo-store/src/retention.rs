@@ -20,13 +20,15 @@ pub struct Exemptions {
     /// Keep all files whose names contain a zxid up to this one.
     pub upto: Option<Zxid>,
     /// Keep logs that haven't been backed up yet.
-    pub unsaved: Option<UnsavedLogs>,
+    pub unsaved: Option<NeededLogs>,
+    /// Keep logs with values of the change history.
+    pub history: Option<NeededLogs>,
 }
 
-/// Which logs to keep because they haven't been backed up yet.
+/// Old logs that are still needed, although no snapshot needs them.
 #[derive(Clone, Copy, Debug)]
-pub struct UnsavedLogs {
-    /// Everything up to this zxid has been backed up.
+pub struct NeededLogs {
+    /// The records after this zxid are needed.
     pub after: Zxid,
     /// How many bytes of old logs may be kept. The oldest ones are removed first.
     pub max_bytes: u64,
@@ -56,9 +58,12 @@ pub fn purge(
     let is_old = |zxid: Zxid, first_kept: Zxid| zxid < first_kept && Some(zxid) > exemptions.upto;
     snapshots.retain(|file| is_old(file.zxid, kept.snapshot));
     let (saved, removable) = match exemptions.unsaved {
-        Some(unsaved) => count_removable_logs(&logs, kept.log, unsaved),
+        Some(unsaved) => count_removable_logs(disk, &logs, kept.log, unsaved),
         None => (logs.len(), logs.len()),
     };
+    let removable = exemptions.history.map_or(removable, |it| {
+        removable.min(count_removable_logs(disk, &logs, kept.log, it).1)
+    });
     let first_unsaved = logs.get(saved).map(|log| log.zxid);
     let old_logs = logs.partition_point(|log| log.zxid < kept.log);
     // `logs` is sorted oldest first, so the exempt logs are a prefix of it.
@@ -88,22 +93,27 @@ fn end_of_detectable_gap(logs: &[LogFile], exempt: usize, mut end: usize) -> usi
     end
 }
 
-/// Of the logs before the one that begins at `needed`, returns how many are backed up, and how many
+/// Of the logs before the one that begins at `first_kept`, returns how many aren't needed, and how many
 /// may be removed. Both are counted from the oldest log.
-fn count_removable_logs(logs: &[LogFile], needed: Zxid, unsaved: UnsavedLogs) -> (usize, usize) {
-    let old = logs.partition_point(|log| log.zxid < needed);
+fn count_removable_logs(
+    disk: &dyn Disk,
+    logs: &[LogFile],
+    first_kept: Zxid,
+    needed: NeededLogs,
+) -> (usize, usize) {
+    let old = logs.partition_point(|log| log.zxid < first_kept);
     // A log ends where the next one begins.
-    let is_saved = |index: usize| {
+    let is_obsolete = |index: usize| {
         let next = logs.get(index + 1);
-        next.is_some_and(|next| next.zxid <= unsaved.after.next())
+        next.is_some_and(|next| next.zxid <= needed.after.next())
     };
-    let saved = (0..old).take_while(|index| is_saved(*index)).count();
+    let obsolete = (0..old).take_while(|index| is_obsolete(*index)).count();
     let mut bytes = 0_u64;
-    let kept = logs[saved..old].iter().rev().take_while(|log| {
-        bytes = bytes.saturating_add(log.len);
-        bytes <= unsaved.max_bytes
+    let kept = logs[obsolete..old].iter().rev().take_while(|log| {
+        bytes = bytes.saturating_add(disk.allocated_bytes(&log.path).unwrap_or(log.len));
+        bytes <= needed.max_bytes
     });
-    (saved, old - kept.count())
+    (obsolete, old - kept.count())
 }
 
 fn remove(disk: &dyn Disk, dir: &DataDir, old: Vec<PathBuf>) -> Result<Vec<PathBuf>, StoreError> {
@@ -225,7 +235,7 @@ mod tests {
         let expected: Vec<i64> = vec![1, 2, 3, 4, 7, 8, 9];
         let exemptions = Exemptions {
             upto: Some(Zxid(4)),
-            unsaved: None,
+            ..Exemptions::default()
         };
         purge(&disk, &dir, 3, exemptions).unwrap();
         assert_eq!(left(), (expected.clone(), expected));
@@ -251,7 +261,7 @@ mod tests {
         }
         let exemptions = Exemptions {
             upto: Some(zxids[0]),
-            unsaved: None,
+            ..Exemptions::default()
         };
         let read = || read_logs(&disk, &dir.logs, 0, |_| ()).map(|(zxids, _)| zxids.len());
         assert_eq!(read().unwrap(), 6);
@@ -272,7 +282,12 @@ mod tests {
         let logs: Vec<LogFile> = [1, 11, 21, 31, 41, 51].map(log).into();
         let removable = |after, max_bytes| {
             let after = Zxid(after);
-            count_removable_logs(&logs, Zxid(41), UnsavedLogs { after, max_bytes })
+            count_removable_logs(
+                &SimDisk::default(),
+                &logs,
+                Zxid(41),
+                NeededLogs { after, max_bytes },
+            )
         };
         assert_eq!(removable(0, 1000), (0, 0));
         assert_eq!(removable(9, 1000), (0, 0));

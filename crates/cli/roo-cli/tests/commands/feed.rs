@@ -119,6 +119,53 @@ fn feeds_and_replays_reach_back_beyond_memory_and_a_restart() {
 }
 
 #[test]
+fn large_values_are_written_once_and_their_logs_are_kept() {
+    let (dir, server) =
+        standalone("changeHistoryBytes=64000\nsnapCount=20\nautopurge.purgeInterval=10ms\n");
+    let mut session = server.session();
+    let since = session.create("/a", b"").unwrap();
+    let values = (0..500).map(|it| format!("value {it:0width$}", width = it * 7 % 2000));
+    for value in values.clone() {
+        session.set("/a", value.as_bytes()).unwrap();
+    }
+    let files = |name| std::fs::read_dir(dir.path().join(name)).unwrap().flatten();
+    let named = |prefix| {
+        files("data/version-2")
+            .filter(move |it| it.file_name().to_string_lossy().starts_with(prefix))
+    };
+    await_true("old snapshots are purged", || {
+        named("snapshot.").count() <= 3
+    });
+    server.stop();
+    let saved: u64 = files("data/changes")
+        .map(|it| it.metadata().unwrap().len())
+        .sum();
+    assert!(
+        saved < values.clone().map(|it| it.len() as u64).sum::<u64>() / 4,
+        "{saved}"
+    );
+
+    let server = Server::start(server_command(dir.path()));
+    let output = follow(&server, &dir, since);
+    assert!(
+        output
+            .out
+            .lines()
+            .filter(|it| it.starts_with("value "))
+            .eq(values),
+        "{}",
+        output.err
+    );
+    server.stop();
+
+    let server = Server::start(server_command(dir.path()));
+    named("log.").for_each(|it| drop(std::fs::remove_file(it.path())));
+    follow(&server, &dir, since)
+        .assert_code(1)
+        .assert_err("--list");
+}
+
+#[test]
 fn the_history_on_disk_keeps_its_limits() {
     for setting in ["changeHistoryDiskBytes=20000\n", "changeHistoryAgeMs=1\n"] {
         let (dir, server, since) = with_long_history(setting);

@@ -15,7 +15,7 @@ use super::segment::{Entry, Events, Summary};
 use crate::acl_table::{AclId, AclTable};
 
 /// Begins each summary. Segments of other versions are ignored.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 #[inline]
 fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [i64; N]) {
@@ -56,6 +56,11 @@ pub(crate) struct Content<'a> {
 }
 
 impl<'a> Content<'a> {
+    #[inline]
+    pub(super) fn data_len(&self) -> usize {
+        self.node.and_then(|(_, data)| data).map_or(0, <[u8]>::len)
+    }
+
     #[inline]
     pub(super) fn encode(&self, out: &mut Vec<u8>, zxid: Zxid) {
         if let Some(stat) = &self.parent {
@@ -236,7 +241,7 @@ impl Summary {
         }
         put_numbers(
             out,
-            [self.numbers.start, self.numbers.end].map(u64::cast_signed),
+            [self.numbers.start, self.numbers.end, self.logged_bytes].map(u64::cast_signed),
         );
         put_numbers(out, self.subtrees.0.map(u64::cast_signed));
     }
@@ -255,6 +260,7 @@ impl Summary {
             after,
             last,
             numbers: number(r)?..number(r)?,
+            logged_bytes: number::<u32>(r)?.into(),
             ..Self::default()
         };
         for word in &mut summary.subtrees.0 {

@@ -44,6 +44,19 @@ impl ChangeBuffer {
         self.sealed.iter().find_map(|it| Some(it.location?.file))
     }
 
+    /// The size of all values that the files may leave to the log.
+    #[must_use]
+    pub const fn logged_bytes(&self) -> u64 {
+        self.logged_bytes
+    }
+
+    /// The zxid after which the files need the log, if they do.
+    #[must_use]
+    pub fn needs_log_after(&self) -> Option<Zxid> {
+        let oldest = self.sealed.iter().find(|it| it.summary.logged_bytes > 0)?;
+        (self.backlog_bytes > 0).then_some(oldest.summary.after.0)
+    }
+
     /// Shortens the history, because the files up to this number are gone or damaged.
     pub fn forget_files(&mut self, upto: u64) {
         for segment in &mut self.sealed {
@@ -127,6 +140,7 @@ impl SavedSegments {
                 let changed = &mut buffer.subtrees[bucket].changed;
                 *changed = summary.last.0.max(*changed);
             }
+            buffer.logged_bytes += summary.logged_bytes;
             buffer.sealed.push_front(Segment {
                 summary,
                 events: None,

@@ -84,9 +84,17 @@ pub struct Summary {
     /// The numbers of its entries.
     pub(crate) numbers: Range<u64>,
     pub(crate) subtrees: Subtrees,
+    /// The size of the values that the segment's file may leave to the log.
+    pub logged_bytes: u64,
 }
 
 impl Summary {
+    /// The zxid before the segment's first transaction, and that of its last one.
+    #[must_use]
+    pub const fn bounds(&self) -> (Zxid, Zxid) {
+        (self.after.0, self.last.0)
+    }
+
     /// Whether this segment continues the history of `previous`.
     pub(super) fn follows(&self, previous: &Self) -> bool {
         self.after.0 == previous.last.0

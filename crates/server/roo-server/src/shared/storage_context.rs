@@ -21,6 +21,7 @@ use super::scrub_state::ScrubState;
 use super::segment_cache::SegmentCache;
 use super::snapshot_publisher::SnapshotPublisher;
 use super::{EnsembleView, Shared};
+use crate::shared::log_index::LogIndex;
 
 /// Handles to the fields of [`Shared`] with the same names.
 pub struct StorageContext {
@@ -33,6 +34,7 @@ pub struct StorageContext {
     pub(crate) sync_timer: Arc<SyncTimer>,
     pub(crate) scrub: Arc<ScrubState>,
     pub(crate) segments: Arc<SegmentCache>,
+    pub(crate) log_index: Arc<Mutex<LogIndex>>,
     pub(crate) ensemble: Arc<EnsembleView>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) clock: Clock,
@@ -55,6 +57,7 @@ impl Shared {
             sync_timer: Arc::clone(&self.sync_timer),
             scrub: Arc::clone(&self.scrub),
             segments: Arc::clone(&self.segments),
+            log_index: Arc::clone(&self.log_index),
             ensemble: Arc::clone(&self.ensemble),
             inbox: Arc::clone(&self.inbox),
             clock: self.clock,

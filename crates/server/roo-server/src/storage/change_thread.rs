@@ -3,16 +3,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_proto::ids::{Time, Zxid};
-use roo_state::change_buffer::{Events, Location, Parts, Segment};
+use roo_state::change_buffer::{Events, Location, Parts, Segment, Summary};
 use roo_store::change_files::ChangeFiles;
 use roo_telemetry::counters::Counters;
 
 use crate::shared::storage_context::StorageContext;
+use crate::storage::change_contents;
 use crate::storage::disk_space::can_spare;
 
 /// A file covers this fraction of the limits for size and age.
@@ -47,6 +49,8 @@ pub(crate) struct ChangeThread {
     max_age_ms: u64,
     /// When the last file was ended.
     rolled_at: Time,
+    /// The size of the values that the newest file leaves to the log.
+    logged_bytes: u64,
     warning: LogLimiter,
 }
 
@@ -57,6 +61,7 @@ impl ChangeThread {
             max_bytes: config.change_history_disk_bytes,
             max_age_ms: config.change_history_age_ms,
             rolled_at: shared.clock.now(),
+            logged_bytes: 0,
             warning: LogLimiter::once_per(Duration::from_hours(1)),
             shared,
         }
@@ -117,17 +122,28 @@ impl ChangeThread {
             self.shared.clock.now(),
             self.files.files().values().next_back(),
         );
-        if newest.is_some_and(|it| it.bytes >= self.max_bytes / FILES)
+        if newest.is_some_and(|it| it.bytes + self.logged_bytes >= self.max_bytes / FILES)
             || now.millis_since(self.rolled_at) >= self.max_age_ms / FILES
         {
             self.files.roll();
-            self.rolled_at = now;
+            (self.rolled_at, self.logged_bytes) = (now, 0);
         }
+        self.logged_bytes += summary.logged_bytes;
+        let in_log = self
+            .shared
+            .log_index
+            .lock()
+            .offset_before(summary.bounds().0)
+            .filter(|_| summary.logged_bytes > 0);
+        let contents = change_contents::encode(
+            events,
+            segment.contents.as_deref().unwrap_or_default(),
+            in_log,
+        );
         let (summary, events) = (summary.encode(events), events.encode(summary));
-        let contents = segment.contents.as_deref().unwrap_or_default();
         let saved = self
             .files
-            .append(&summary, &events, contents, self.shared.clock.wall());
+            .append(&summary, &events, &contents, self.shared.clock.wall());
         let (file, offset) = saved
             .inspect_err(|error| self.warn(&format!("cannot write it: {error}")))
             .ok()?;
@@ -147,13 +163,23 @@ impl ChangeThread {
             return;
         };
         let loaded = blocks.and_then(|mut blocks| {
-            segment.events = Some(Arc::new(Events::decode(&blocks.next()?, &segment.summary)?));
-            if parts == Parts::EventsAndContents {
-                segment.contents = Some(blocks.next()?.into());
-            }
-            Some(segment)
+            let events = Events::decode(&blocks.next()?, &segment.summary)?;
+            Some((
+                events,
+                match parts {
+                    Parts::Events => None,
+                    Parts::EventsAndContents => Some(blocks.next()?),
+                },
+            ))
         });
-        if let Some(segment) = loaded {
+        if let Some((events, block)) = loaded {
+            if let Some(block) = block {
+                let Poll::Ready(contents) = self.contents(&segment.summary, &events, &block) else {
+                    return;
+                };
+                segment.contents = contents.map(Into::into);
+            }
+            segment.events = Some(Arc::new(events));
             return self.shared.segments.insert(segment, parts);
         }
         if self.files.files().contains_key(&file) {
@@ -162,15 +188,31 @@ impl ChangeThread {
         self.remove(file);
     }
 
+    /// The contents in a block; `None` if the log has lost their values.
+    fn contents(&self, summary: &Summary, events: &Events, block: &[u8]) -> Poll<Option<Vec<u8>>> {
+        let mut is_temporary = self.shared.log_index.lock().is_behind(summary.bounds().1);
+        let contents = change_contents::decode(events, block, |start| {
+            change_contents::read_log(&self.shared, start, summary.bounds())
+                .inspect_err(|it| is_temporary |= it.is_lack_of_resources())
+                .ok()
+        });
+        match contents {
+            None if is_temporary => return Poll::Pending,
+            None => self.warn("a log with its values was removed or damaged"),
+            Some(_) => {}
+        }
+        Poll::Ready(contents)
+    }
+
     fn remove_old_files(&mut self) {
         while let Some((&file, oldest)) = self.files.files().first_key_value() {
-            let needed = self
-                .shared
-                .state
-                .read_any_time()
-                .change_buffer()
-                .oldest_file();
-            let bytes: u64 = self.files.files().values().map(|it| it.bytes).sum();
+            let state = self.shared.state.read_any_time();
+            let (needed, logged_bytes) = (
+                state.change_buffer().oldest_file(),
+                state.change_buffer().logged_bytes(),
+            );
+            drop(state);
+            let bytes = self.files.bytes() + logged_bytes;
             let is_recent =
                 self.shared.clock.wall().0.abs_diff(oldest.modified.0) <= self.max_age_ms;
             if needed.is_some_and(|it| it <= file)
@@ -190,7 +232,9 @@ impl ChangeThread {
             .write_any_time()
             .change_buffer_mut()
             .forget_files(file);
-        self.files.remove(file);
+        if let Err(error) = self.files.remove(file) {
+            tracing::warn!(%error, "cannot remove an old file of the change history");
+        }
     }
 
     fn warn(&self, why: &str) {

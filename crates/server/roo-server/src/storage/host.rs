@@ -23,7 +23,7 @@ use roo_telemetry::disk_monitor::SyncTimer;
 
 use crate::client::listener::ClientListener;
 use crate::shared::storage_context::StorageContext;
-use crate::storage::snapshot_thread::Purge;
+use crate::storage::purge::Purge;
 use crate::storage::{load_settings, loading};
 
 /// The parts of a leader's snapshot as they arrive; `None` if the link is closed already.

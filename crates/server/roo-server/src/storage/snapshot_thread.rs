@@ -18,9 +18,8 @@ use crc32fast::Hasher;
 use parking_lot::RwLockWriteGuard;
 use roo_base::fatal::restart_process;
 use roo_base::limits;
-use roo_config::ServerConfig;
 use roo_history::snapshot::trailer;
-use roo_node::cleanup::{PurgePolicy, make_room};
+use roo_node::cleanup::make_room;
 use roo_peer::{LinkGone, PeerLinks};
 use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
@@ -30,7 +29,6 @@ use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_logs};
 use roo_store::log::writer::sync_logs;
-use roo_store::retention::{self, Exemptions, PurgeReport};
 use roo_store::snapshot_file::SnapshotWriter;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::in_ms;
@@ -41,6 +39,7 @@ use tokio::sync::oneshot;
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::disk_space;
+use crate::storage::purge::{Purge, logs_of_history};
 
 /// Nodes written to a snapshot before others may use the state.
 const SNAPSHOT_SLICE_NODES: usize = 256;
@@ -91,65 +90,12 @@ pub(crate) struct SnapshotThread {
     pub is_disk_full: bool,
 }
 
-/// How old files are removed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Purge {
-    pub policy: PurgePolicy,
-    /// Time between two purges.
-    pub interval: Duration,
-}
-
-impl Purge {
-    /// The configured purges; `None` if the server keeps all files.
-    #[must_use]
-    pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
-        (config.purge_interval_ms > 0).then(|| Self {
-            policy: PurgePolicy {
-                retain: config.snap_retain_count,
-                is_configured: config.is_purge_configured,
-            },
-            interval: Duration::from_millis(config.purge_interval_ms),
-        })
-    }
-
-    /// Removes the old snapshots and logs, and logs the outcome.
-    pub(crate) fn run(&self, shared: &StorageContext) {
-        let (disk, dir, cluster_id) = (
-            shared.disk.as_ref(),
-            &shared.dir,
-            &shared.ensemble.cluster_id,
-        );
-        let backup = shared.backup.as_ref();
-        let exemptions = Exemptions {
-            upto: cluster_id.purge_exempt_upto(self.policy.is_configured, shared.clock.wall()),
-            unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
-        };
-        let PurgeReport { files, unsaved } =
-            match retention::purge(disk, dir, self.policy.retain, exemptions) {
-                Ok(purged) => purged,
-                Err(error) => {
-                    tracing::error!(%error, "cannot remove old snapshots and logs");
-                    return;
-                }
-            };
-        if !files.is_empty() {
-            tracing::info!(files = files.len(), "old snapshots and logs removed");
-        }
-        if unsaved > 0 {
-            Counters::add(&shared.stats.counters.unsaved_logs, unsaved);
-            tracing::warn!(
-                logs = unsaved,
-                "old logs were removed before they were saved, to keep space free on the disk: \
-                 moments in them can't be restored. A new snapshot will continue the backup"
-            );
-        }
-    }
-}
-
 impl SnapshotThread {
     /// Runs until the server stops.
     pub(crate) fn run(self) {
         let mut next_purge = Instant::now();
+        // Logs that a purge has kept for the change history must go as soon as space runs short.
+        let mut keeps_history = false;
         // Work that arrived while a snapshot was being written.
         let mut waiting = None;
         loop {
@@ -157,7 +103,7 @@ impl SnapshotThread {
                 Some(_) => next_purge.saturating_duration_since(Instant::now()),
                 None => limits::LONG_WAIT,
             };
-            let wait = if self.is_disk_full {
+            let wait = if self.is_disk_full || keeps_history {
                 wait.min(DISK_FULL_INTERVAL)
             } else {
                 wait
@@ -186,9 +132,11 @@ impl SnapshotThread {
                 self.make_room();
             }
             if let Some(purge) = &self.purge
-                && Instant::now() >= next_purge
+                && (Instant::now() >= next_purge
+                    || (keeps_history && logs_of_history(&self.shared).is_none()))
             {
                 next_purge = Instant::now() + purge.interval;
+                keeps_history = logs_of_history(&self.shared).is_some();
                 purge.run(&self.shared);
             }
         }

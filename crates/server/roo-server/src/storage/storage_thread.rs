@@ -24,6 +24,7 @@ use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::in_ms;
 
 use crate::shared::inbox::Input;
+use crate::shared::log_index::LogIndex;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::filler_thread::{self, Pacer};
 use crate::storage::host::{ServerHost, SnapshotSlices, or_abort};
@@ -330,6 +331,8 @@ impl LogSyncer {
         self.publish_health();
         match completion {
             Some(Completion::Event(event)) => {
+                // The job may have truncated or replaced the log.
+                *self.shared.log_index.lock() = LogIndex::default();
                 if let roo_zab::Event::SnapshotInstalled { zxid, .. } = event {
                     self.note_durable(zxid);
                 } else if let roo_zab::Event::EpochDurable { .. } = event {
@@ -364,6 +367,10 @@ impl LogSyncer {
         if self.worker.keeps_log() {
             self.measure_sync(batch, began.elapsed());
             self.note_durable(last);
+            self.shared
+                .log_index
+                .lock()
+                .push(last, self.worker.store().log().end());
             if let Some(backup) = &self.shared.backup {
                 backup.add_logged_bytes(bytes as u64);
             }

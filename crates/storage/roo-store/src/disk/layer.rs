@@ -93,6 +93,10 @@ impl<L: DiskLayer> Disk for L {
         self.inner().file_id(dir)
     }
 
+    fn allocated_bytes(&self, path: &Path) -> Option<u64> {
+        self.inner().allocated_bytes(path)
+    }
+
     fn modified(&self, path: &Path) -> io::Result<WallTime> {
         self.inner().modified(path)
     }

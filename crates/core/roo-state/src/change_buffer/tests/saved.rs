@@ -226,3 +226,54 @@ fn a_replay_that_may_not_wait_has_only_the_changes_in_memory() {
         ["902 NodeDataChanged /a/b", "1 reply"]
     );
 }
+
+proptest! {
+    #[test]
+    fn omitted_values_come_back_from_the_log(
+        multis in prop::collection::vec(prop::collection::vec((254..258_usize, any::<u8>()), 1..4), 1..9),
+    ) {
+        check_logged_values(&multis);
+    }
+}
+
+/// Each multi sets one node to values of these lengths and bytes.
+fn check_logged_values(multis: &[Vec<(usize, u8)>]) {
+    let (mut state, mut log) = (state(16 << 20), Vec::new());
+    for values in multis {
+        let set = |&(len, byte)| Txn::SetData {
+            path: "/a".into(),
+            data: Some(vec![byte; len].into()),
+            version: 1,
+        };
+        let set_acl = Txn::SetAcl {
+            path: "/a".into(),
+            acl: private(),
+            version: 1,
+        };
+        for txn in [Txn::Multi(values.iter().map(set).collect()), set_acl] {
+            apply(&mut state, 0, txn.clone());
+            log.push((state.last_zxid(), txn));
+        }
+    }
+    state.seal_changes();
+    let Segment {
+        summary,
+        events,
+        contents,
+        ..
+    } = state.change_buffer.sealed[0].clone();
+    let (events, contents) = (events.unwrap(), contents.unwrap());
+    let saved = events.omit_logged_values(&contents).unwrap();
+    assert_eq!(
+        events
+            .restore_logged_values(&saved, log.into_iter())
+            .unwrap(),
+        contents
+    );
+    assert_eq!(
+        events
+            .restore_logged_values(&saved, core::iter::empty())
+            .is_none(),
+        summary.logged_bytes > 0
+    );
+}

@@ -1,0 +1,83 @@
+//! Removes the snapshots and logs that neither a restart, the backup nor the change history needs.
+
+use std::time::Duration;
+
+use roo_config::ServerConfig;
+use roo_node::cleanup::PurgePolicy;
+use roo_store::change_files::ChangeFiles;
+use roo_store::retention::{self, Exemptions, NeededLogs, PurgeReport};
+use roo_telemetry::counters::Counters;
+
+use crate::shared::storage_context::StorageContext;
+use crate::storage::disk_space::can_spare;
+
+/// The old logs that are kept for the change history; `None` if it needs none, or their disk lacks space.
+pub(super) fn logs_of_history(shared: &StorageContext) -> Option<NeededLogs> {
+    let state = shared.state.read_any_time();
+    let (after, snapshot_bytes) = (
+        state.change_buffer().needs_log_after()?,
+        state.snapshot_bytes(),
+    );
+    drop(state);
+    let limit = shared.config.lock().change_history_disk_bytes;
+    let max_bytes =
+        limit.saturating_sub(ChangeFiles::find(&shared.disk, shared.dir.root()).bytes());
+    can_spare(&*shared.disk, &shared.dir.logs, 0, snapshot_bytes)
+        .then_some(NeededLogs { after, max_bytes })
+}
+
+/// How old files are removed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Purge {
+    pub policy: PurgePolicy,
+    /// Time between two purges.
+    pub interval: Duration,
+}
+
+impl Purge {
+    /// The configured purges; `None` if the server keeps all files.
+    #[must_use]
+    pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
+        (config.purge_interval_ms > 0).then(|| Self {
+            policy: PurgePolicy {
+                retain: config.snap_retain_count,
+                is_configured: config.is_purge_configured,
+            },
+            interval: Duration::from_millis(config.purge_interval_ms),
+        })
+    }
+
+    /// Removes the old snapshots and logs, and logs the outcome.
+    pub(crate) fn run(&self, shared: &StorageContext) {
+        let (disk, dir, cluster_id) = (
+            shared.disk.as_ref(),
+            &shared.dir,
+            &shared.ensemble.cluster_id,
+        );
+        let backup = shared.backup.as_ref();
+        let exemptions = Exemptions {
+            history: logs_of_history(shared),
+            upto: cluster_id.purge_exempt_upto(self.policy.is_configured, shared.clock.wall()),
+            unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
+        };
+        let PurgeReport { files, unsaved } =
+            match retention::purge(disk, dir, self.policy.retain, exemptions) {
+                Ok(purged) => purged,
+                Err(error) => {
+                    tracing::error!(%error, "cannot remove old snapshots and logs");
+                    return;
+                }
+            };
+        if !files.is_empty() {
+            tracing::info!(files = files.len(), "old snapshots and logs removed");
+        }
+        if unsaved > 0 {
+            Counters::add(&shared.stats.counters.unsaved_logs, unsaved);
+            tracing::warn!(
+                logs = unsaved,
+                "old logs were removed before they were saved, to keep space free on the disk: \
+                 moments in them can't be restored. A new snapshot will continue the backup"
+            );
+        }
+    }
+}
