@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use roo_testkit::servers::value_of;
 
 use super::figures::Figures;
-use super::goals::{DISK_BYTES, HISTORY_BYTES};
+use super::goals::{DISK_BYTES, HISTORY_BYTES, HISTORY_PART};
 use super::hardware::Hardware;
 use super::servers::{Kind, Server};
 use super::{Run, load, streams};
@@ -20,9 +20,9 @@ const LOADS: [(&str, &str, f64); 2] = [
 
 pub(super) const ROWS: &[&str] = &[LOADS[0].0, LOADS[1].0];
 
-pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
+fn start_warm(run: &Run<'_>, kind: Kind, settings: &[&str]) -> Result<Server> {
     let count = if kind == Kind::Floor { 1 } else { 3 };
-    let server = Server::start_on(Hardware::VOLUMES, run.args, kind, count, &[])?;
+    let server = Server::start_on(Hardware::VOLUMES, run.args, kind, count, settings)?;
     streams::warm_up_compiler(run, &server)?;
     // A server adapts its files to the load.
     load::run(
@@ -30,6 +30,23 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
         &server,
         &format!("write -c 50 -t {}", 3.0 * run.args.warm_up),
     )?;
+    Ok(server)
+}
+
+/// Compares the first load with and without the files of the change history.
+pub(super) fn history(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
+    let (_, options, length) = LOADS[0];
+    let options = format!("write {options} -t {}", length * run.args.seconds);
+    let rate = |settings| {
+        load::run(run.args, &start_warm(run, kind, settings)?, &options)?.field("/per_second")
+    };
+    let ratio = rate(&[])? / rate(&["changeHistoryDiskBytes=0"])?;
+    figures.add("volumes-history", kind, HISTORY_PART, ratio);
+    Ok(())
+}
+
+pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
+    let server = start_warm(run, kind, &[])?;
     for (row, options, length) in LOADS.into_iter().filter(|it| run.wants(it.0)) {
         let options = format!("write {options} -t {}", length * run.args.seconds);
         load::run(run.args, &server, &options)?.record(row, kind, figures)?;
