@@ -137,7 +137,7 @@ impl<'a> Dispatcher<'a> {
             drop(guard);
             if has_output {
                 // Wake the thread while the state is still locked. Waking it after unlocking raised
-                // the latency of a single write from 165 us to 187 us (ADR 0022).
+                // the latency of a single write from 165 us to 187 us.
                 io.notify();
             }
         }

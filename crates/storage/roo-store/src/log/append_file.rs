@@ -1,4 +1,4 @@
-//! An append-only file, written with direct I/O where possible (ADR 0023).
+//! An append-only file, written with direct I/O where possible (ADR 0047).
 //!
 //! A server hardly ever reads the log that it writes, so caching its pages only costs time: each
 //! must be looked up, copied to, locked, and written back. Writing and syncing a batch of 60 KB

@@ -1,4 +1,4 @@
-//! Fills the next log with zeros before it's needed (ADR 0063).
+//! Fills the next log with zeros before it's needed (ADR 0047).
 //!
 //! A sync of records in a hole also waits for the file system's journal, which takes up to two more
 //! writes. A sync of records that overwrite zeros doesn't. An old log can't be used instead, because
