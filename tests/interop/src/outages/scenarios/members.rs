@@ -84,7 +84,7 @@ fn first_start(trial: &mut Trial) -> Result<()> {
     wipe_all(trial)?;
     start(trial, &[1, 2])?;
     if recover_if_waiting(trial, &[1, 2])? {
-        trial.note("**this refusal is [deliberate](migration.md#differences-you-will-notice)**");
+        trial.note("**this refusal is [deliberate](deploy.md#three-hosts)**");
     } else {
         trial.require(!trial.is_ours(), "two empty servers elect a leader");
     }
