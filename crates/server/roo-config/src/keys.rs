@@ -328,6 +328,48 @@ pub fn page() -> String {
     page
 }
 
+/// The names, or their beginnings, of the keys that Apache ZooKeeper doesn't have.
+const OWN_KEYS: &[&str] = &[
+    "admin.allowedHosts",
+    "admin.api.",
+    "adminRequests",
+    "audit.denied",
+    "audit.file",
+    "audit.format",
+    "audit.max",
+    "audit.onFailure",
+    "backup.",
+    "changeHistory",
+    "clientLimit.",
+    "console",
+    "directIo",
+    "encryption.",
+    "ensemble.name",
+    "id",
+    "insecure.",
+    "ioThreads",
+    "keeperExtensions",
+    "leaderPriority",
+    "logFormat",
+    "logLevel",
+    "loginThrottle.",
+    "maxInFlightPerConnection",
+    "maxTenantSubtrees",
+    "memoryLimitBytes",
+    "peer.",
+    "peers",
+    "pki.",
+    "readMode",
+    "scrub.",
+    "secretSessionPasswords",
+    "security.strict",
+    "slowRequestThreshold",
+    "ssl.crl.files",
+    "ssl.quorum.crl.files",
+    "testing.",
+    "traces.",
+];
+
 fn append_rows(page: &mut String, keys: &[Key]) {
     for key in keys {
         let variable = match key.name.split_once('.') {
@@ -335,9 +377,11 @@ fn append_rows(page: &mut String, keys: &[Key]) {
             Some(("authProvider", _)) => "`ROO_AUTH_PROVIDER_N`".to_owned(),
             _ => format!("`{}`", variable(key.name)),
         };
+        let is_own = OWN_KEYS.iter().any(|own| key.name.starts_with(own));
+        let own = if is_own { "\u{2020}" } else { "" };
         let reloads = if key.reloads { " *" } else { "" };
         page.push_str(&format!(
-            "| `{}`{reloads} | {} | {} | {variable} |\n",
+            "| `{}`{own}{reloads} | {} | {} | {variable} |\n",
             key.name, key.default, key.doc
         ));
     }
@@ -412,6 +456,32 @@ const HEAD: &str = "# Configuration
 
 `roo server FILE` reads a ZooKeeper configuration file, `zoo.cfg`.
 `roo server FILE --check` only checks it, and the data.
+
+## The keys that most operators set
+
+[`roo init`](../start/secure-ensemble.md) writes a complete file.
+In your own, set the first two keys, and for an ensemble the first five.
+Apache ZooKeeper doesn't have the keys with a \u{2020}.
+
+| key | set it to |
+|---|---|
+| `dataDir` | the directory for the data; in an ensemble, its file `myid` has the server's id |
+| `clientPort` | the port for clients, usually 2181 |
+| `server.N` | each server's address, such as `zk1:2888:3888` |
+| `initLimit` | the ticks that a server has to catch up, usually 10 |
+| `syncLimit` | the ticks after which a silent link is closed, usually 5 |
+| `tickTime` | the length of a tick in ms, usually 2000 |
+| `dataLogDir` | a directory on a second disk, for faster writes |
+| `memoryLimitBytes`\u{2020} | the server's share of the memory, if other programs use the machine |
+| `maxClientCnxns` | more than 60, if many clients share an address |
+| `4lw.commands.whitelist` | `peer`, and the words that your monitoring sends |
+| `metricsProvider.className` | the [provider for Prometheus](../operations/monitoring.md#prometheus) |
+| `backup.url`\u{2020} | the place for [continuous backups](../operations/backup.md#save-every-change-continuously) |
+| `audit.enable` | `true`, to record who changes what |
+| `secureClientPort` | the port for [clients with TLS](../operations/security/client-tls.md) |
+| `sslQuorum` | `true`, for [TLS between servers](../operations/peer-security.md#tls) |
+
+## How to set a key
 
 Each key can be set in several places.
 From the strongest to the weakest, these are:
