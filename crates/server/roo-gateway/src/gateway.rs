@@ -407,7 +407,8 @@ impl Gateway {
         let max = (self.server.request_bytes / ITEM_WIRE_BYTES).max(UNCHARGED_ITEMS);
         if items > max {
             let why = format!(
-                "the request has {items} items in lists, but at most {max} are possible (see jute.maxbuffer)"
+                "the request has {items} items in lists, but the limit is {max} \
+                 (see jute.maxbuffer)"
             );
             return Err(Problem::too_large(&why));
         }
@@ -479,7 +480,10 @@ impl Gateway {
         self.streams
             .try_acquire(caller.address.ip(), 1)
             .ok_or_else(|| {
-                (self.server.warn)(caller, "its address has its share of admin.api.maxStreams");
+                (self.server.warn)(
+                    caller,
+                    "its address has reached its share of admin.api.maxStreams",
+                );
                 let why = "too many streams are open: use another server, or try again later";
                 Problem::new(StatusCode::SERVICE_UNAVAILABLE, "THROTTLED_OP", why)
             })

@@ -123,7 +123,7 @@ async fn unary<T: Message + Default + 'static, R: Message + 'static>(
         let (outcome, mut permit) = context.execute_shared(operation, "use Session").await?;
         let reply = Reply::from(outcome);
         permit.shrink_to(reply.encoded_len());
-        let result = result(reply).ok_or_else(|| Status::internal("another kind of reply"));
+        let result = result(reply).ok_or_else(|| Status::internal("unexpected reply type"));
         let mut response = tonic::Response::new(result?);
         response.extensions_mut().insert(Arc::new(permit));
         Ok::<_, Status>(response)

@@ -123,9 +123,9 @@ impl Query {
         let shown = json_errors::shortened(name).escape_debug().to_string();
         Err(Problem::bad_request(&match self.supported.as_slice() {
             supported if supported.contains(&name.as_str()) => format!("{name} is given twice"),
-            [] => format!("there is no parameter \"{shown}\" here, nor any other"),
+            [] => format!("unknown parameter \"{shown}\""),
             supported => format!(
-                "there is no parameter \"{shown}\" here: use {}",
+                "unknown parameter \"{shown}\": use {}",
                 supported.join(", ")
             ),
         }))

@@ -88,7 +88,7 @@ impl Node {
     }
 }
 
-/// What the server knows about a node besides its data.
+/// A node's metadata.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Stat {
     /// The transaction that created the node.
@@ -133,7 +133,7 @@ impl From<roo_client::Stat> for Stat {
     }
 }
 
-/// What a new node becomes.
+/// The type of a new node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Mode {
@@ -165,14 +165,14 @@ impl From<Mode> for NodeKind {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NewNode {
-    /// The data, unless `base64` has it.
+    /// The data as text. Can't be combined with `base64`.
     pub(crate) text: Option<String>,
     pub(crate) base64: Option<String>,
     pub(crate) mode: Mode,
     /// Deletes the node when its data hasn't been set for this long and it has no children. Only for
     /// `persistent` and `sequential`; the servers need `extendedTypesEnabled`.
     pub(crate) ttl_ms: Option<u64>,
-    /// Who may do what; without this, everybody may do everything.
+    /// The node's ACL. By default, everyone has all permissions.
     pub(crate) acl: Option<Vec<Permission>>,
 }
 
@@ -196,7 +196,7 @@ pub(crate) fn data(text: Option<String>, base64: Option<String>) -> Result<Optio
     }
 }
 
-/// What an identity may do.
+/// An ACL entry: an identity and its permissions.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Permission {
@@ -232,7 +232,7 @@ pub(crate) struct AccessList {
     pub(crate) stat: Stat,
 }
 
-/// New data for a node, in one of the members.
+/// New data for a node, in either `text` or `base64`.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NewData {
@@ -266,7 +266,7 @@ pub(crate) struct Children {
     pub(crate) stat: Stat,
 }
 
-/// Changes that all take effect, or none.
+/// Changes to apply atomically.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Transaction {
@@ -288,7 +288,7 @@ impl Transaction {
 pub(crate) struct Change {
     pub(crate) op: ChangeKind,
     pub(crate) path: String,
-    /// For `create` and `set`: the data, unless `base64` has it.
+    /// For `create` and `set`: the data as text. Can't be combined with `base64`.
     pub(crate) text: Option<String>,
     pub(crate) base64: Option<String>,
     /// For `set`, `delete` and `check`: only if the node has this version.
@@ -342,7 +342,7 @@ impl Change {
         let has_data = self.text.is_some() || self.base64.is_some();
         let has_create_options = self.mode.is_some() || self.ttl_ms.is_some() || self.acl.is_some();
         let why = match self.op {
-            ChangeKind::Create if self.version.is_some() => "a new node has no version yet",
+            ChangeKind::Create if self.version.is_some() => "create doesn't accept a version",
             ChangeKind::Set if has_create_options => "only create can have mode, ttl_ms and acl",
             ChangeKind::Delete | ChangeKind::Check if has_data || has_create_options => {
                 "delete and check can only have a version"
@@ -380,7 +380,7 @@ impl From<OpResult> for ChangeResult {
     }
 }
 
-/// Who the server takes the caller for.
+/// The caller's authenticated identities.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Identities {
     pub(crate) identities: Vec<Identity>,

@@ -21,14 +21,16 @@ pub(crate) fn read<T: DeserializeOwned>(text: &[u8], subject: &str) -> Result<T,
     }
     serde_json::from_slice(text).map_err(|_| {
         let why = match serde_json::from_slice(text) {
-            Err(error) if error.is_eof() => format!("{subject} isn't complete: it must be JSON"),
+            Err(error) if error.is_eof() => {
+                format!("{subject} is empty or truncated: expected JSON")
+            }
             Err(error) => {
                 let (line, column) = (error.line(), error.column());
                 format!("{subject} isn't valid JSON: see line {line}, column {column}")
             }
             Ok(value) => match convert::<T>(value, subject) {
                 Err(problem) => return problem,
-                Ok(_) => format!("{subject} has a member twice"),
+                Ok(_) => format!("{subject} has a duplicate field"),
             },
         };
         Problem::bad_request(&why)
@@ -82,8 +84,8 @@ fn explain(location: &str, subject: &str, error: &str) -> String {
     if let Some(name) = found.strip_prefix("unknown field ") {
         let name = shortened(name.trim_end_matches(", there are no fields"));
         return match expected {
-            "" => format!("there is no member {name} here"),
-            _ => format!("there is no member {name} here: use {expected}"),
+            "" => format!("unknown field {name}"),
+            _ => format!("unknown field {name}: use {expected}"),
         };
     }
     let location = if location.is_empty() {
@@ -138,12 +140,12 @@ mod tests {
     #[test]
     fn errors_say_what_is_wrong_and_what_is_allowed() {
         for (text, expected) in [
-            ("", "the body isn't complete: it must be JSON"),
+            ("", "the body is empty or truncated: expected JSON"),
             ("{\n?}", "the body isn't valid JSON: see line 2, column 1"),
             ("[]", "the body must be an object, not a list"),
             (
                 "{\"mode\":\"container\",\"mode\":\"container\"}",
-                "the body has a member twice",
+                "the body has a duplicate field",
             ),
             ("{\"text\":5}", "text must be a string, not `5`"),
             (
@@ -154,7 +156,7 @@ mod tests {
             ("{\"mode\":1}", "mode must be a string, not `1`"),
             (
                 "{\"txt\":\"\"}",
-                "there is no member `txt` here: use one of `text`, `base64`, `mode`, `ttl_ms`, `acl`",
+                "unknown field `txt`: use one of `text`, `base64`, `mode`, `ttl_ms`, `acl`",
             ),
             ("{\"acl\":[{\"scheme\":\"ip\"}]}", "acl[0].id is missing"),
             (

@@ -20,7 +20,7 @@ use crate::problem::Problem;
 const DEFAULT_PAGE_SIZE: u32 = 1000;
 
 /// The maximum number of children on a page.
-const PAGE_MAX: u32 = 10_000;
+pub(crate) const PAGE_MAX: u32 = 10_000;
 
 /// The length of the server's opaque position in a list of children, which a cursor encodes.
 const POSITION_BYTES: usize = 12;
@@ -281,7 +281,7 @@ async fn set_or_create(
             Err(error) => return Err(error.into()),
         }
     }
-    let why = "others keep creating and deleting the node";
+    let why = "other clients keep creating and deleting the node";
     Err(Problem::new(StatusCode::CONFLICT, "NODE_EXISTS", why))
 }
 
@@ -334,7 +334,8 @@ impl Page {
             .as_deref()
             .map_or(Some(Vec::new()), decode_cursor);
         let position = position.ok_or_else(|| {
-            let why = "after must be `next` of an earlier page; without it, the list begins again";
+            let why = "after must be the `next` cursor of an earlier page; omit it to get the \
+                       first page";
             Problem::bad_request(why)
         })?;
         let mut page = client.children_page(&self.path, &position, limit).await?;
@@ -395,7 +396,7 @@ pub(crate) fn version(version: Option<i32>) -> Result<Version, Problem> {
     match version {
         // In ZooKeeper's protocol, -1 matches any version, which would silently drop the condition.
         Some(-1) => Err(Problem::bad_request(
-            "version can't be -1: leave it out if any version will do",
+            "version can't be -1: omit it to match any version",
         )),
         Some(version) => Ok(Version::Exactly(version)),
         None => Ok(Version::Any),
@@ -410,7 +411,7 @@ pub fn acl_entry(scheme: &str, id: &str, permissions: &str) -> Result<Acl, Probl
     let bits = acls::bits(permissions).ok_or_else(|| {
         let given = permissions.escape_debug();
         Problem::bad_request(&format!(
-            "permissions are letters of cdrwa, not \"{given}\""
+            "permissions must consist of the letters cdrwa, not \"{given}\""
         ))
     })?;
     Ok(Acl::new(bits, scheme, id))

@@ -103,7 +103,7 @@ impl ReceiveBudget {
                 Problem::new(StatusCode::BAD_REQUEST, "MARSHALLING_ERROR", "the body is incomplete")
             }),
             _ = poll_fn(|context| self.poll_overdue(context)) => {
-                let why = "the body takes too long";
+                let why = "timed out reading the request body";
                 Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "REQUEST_TIMEOUT", why))
             }
         }

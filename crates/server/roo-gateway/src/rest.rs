@@ -64,7 +64,7 @@ pub fn router() -> Router {
         ("openapi.json", "GET", get(description)),
     ];
     let unknown = any(async || {
-        let why = "there is no such operation; /v1/openapi.json describes all of them";
+        let why = "unknown endpoint; see /v1/openapi.json";
         Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", why)
     });
     let mut router = Router::new()
@@ -164,7 +164,7 @@ impl Call {
         }
         let tag = text.strip_prefix("W/").unwrap_or(text).trim_matches('"');
         let revision = Revision::parse(tag).ok_or_else(|| {
-            let why = format!("{name} must be * or the value of the header ETag");
+            let why = format!("{name} must be * or an ETag returned by the server");
             Problem::bad_request(&why)
         });
         Ok(Some(Condition::Tag(revision?)))

@@ -327,7 +327,7 @@ impl WatchHandles {
         self.serial += 1;
         let key = if T::CAN_UNWATCH { id } else { self.serial };
         if self.by_key.contains_key(&key) {
-            let why = "id is the number of another watch: use a new one";
+            let why = "id is already in use by another watch";
             return Err(Problem::bad_request(why));
         }
         let task_bytes = if self.by_key.is_empty() {

@@ -220,7 +220,7 @@ pub(crate) async fn open(
     mut request: axum::extract::Request,
 ) -> Result<Response, Problem> {
     let Some(accepted) = accept_key(request.headers()) else {
-        let why = "open a WebSocket (version 13) here";
+        let why = "this endpoint requires a WebSocket upgrade (version 13)";
         return Err(Problem::new(
             StatusCode::UPGRADE_REQUIRED,
             "BAD_ARGUMENTS",
@@ -336,10 +336,17 @@ impl OpenSession {
             (None, None) => None,
             (Some(session), Some(password)) => {
                 Some(credentials(session, password).ok_or_else(|| {
-                    Problem::bad_request("session and password must be those of an earlier answer")
+                    Problem::bad_request(
+                        "session and password must be the values returned when \
+                                          the session was opened",
+                    )
                 })?)
             }
-            _ => return Err(Problem::bad_request("session and password belong together")),
+            _ => {
+                return Err(Problem::bad_request(
+                    "session and password must be given together",
+                ));
+            }
         };
         Ok(Open {
             id: 0,
@@ -364,7 +371,7 @@ fn parse(text: &str) -> (u64, Result<JsonRequest, Problem>) {
         Err(problem) => return (0, Err(problem)),
     };
     let Some(id) = members.remove("id").and_then(|id| id.as_u64()) else {
-        let why = "id must be a whole number that isn't negative; the answer repeats it";
+        let why = "id must be a non-negative integer";
         return (0, Err(Problem::bad_request(why)));
     };
     let Some(Value::String(name)) = members.remove("op") else {
@@ -500,7 +507,7 @@ impl Connection<'_> {
                 Message::Binary(_) => {
                     let frame = CloseFrame {
                         code: CloseCode::Unsupported,
-                        reason: "messages are JSON".into(),
+                        reason: "messages must be JSON".into(),
                     };
                     self.write([Message::Close(Some(frame))]).await?;
                     break;
@@ -636,12 +643,12 @@ mod tests {
             (
                 r#"{"id":1,"op":"get","path":"/a","watch":true}"#,
                 1,
-                "there is no member `watch` here: use `path`",
+                "unknown field `watch`: use `path`",
             ),
             (
                 r#"{"id":2,"op":"whoami","path":"/a"}"#,
                 2,
-                "there is no member `path` here",
+                "unknown field `path`",
             ),
             (r#"{"id":3,"op":"get"}"#, 3, "path is missing"),
             (
@@ -650,7 +657,7 @@ mod tests {
                 "op must be one of `get`, `stat`",
             ),
             (r#"{"id":5,"path":"/a"}"#, 5, "op must be the name"),
-            (r#"{"op":"whoami"}"#, 0, "id must be a whole number"),
+            (r#"{"op":"whoami"}"#, 0, "id must be a non-negative integer"),
             ("[]", 0, "the message must be an object, not a list"),
         ] {
             let (number, request) = parse(text);

@@ -58,7 +58,9 @@ pub(super) fn operation(call: Call) -> Result<Operation, Problem> {
         }
         Call::WhoAmI(_) => Operation::WhoAmI,
         Call::Open(_) | Call::Watch(_) | Call::Feed(_) | Call::Close(_) => {
-            return Err(Problem::bad_request("this request belongs elsewhere"));
+            return Err(Problem::bad_request(
+                "this request isn't valid for this method",
+            ));
         }
     })
 }
@@ -69,7 +71,11 @@ fn change(change: Change) -> Result<operation::Change, Problem> {
         Some(Kind::Set(node)) => operation::Change::Set(set(node)?),
         Some(Kind::Delete(node)) => operation::Change::Delete(node.path, version(node.version)?),
         Some(Kind::Check(node)) => operation::Change::Check(node.path, version(node.version)?),
-        None => return Err(Problem::bad_request("a change is empty, or unknown here")),
+        None => {
+            return Err(Problem::bad_request(
+                "a change is empty or has an unknown type",
+            ));
+        }
     })
 }
 
@@ -80,7 +86,7 @@ fn create(node: CreateRequest) -> Result<Create, Problem> {
         Ok(Mode::Ephemeral) => NodeKind::Ephemeral,
         Ok(Mode::EphemeralSequential) => NodeKind::EphemeralSequential,
         Ok(Mode::Container) => NodeKind::Container,
-        Err(_) => return Err(Problem::bad_request("mode has an unknown number")),
+        Err(_) => return Err(Problem::bad_request("unknown value for mode")),
     };
     let acl = Some(acl(&node.acl)?).filter(|acl| !acl.is_empty());
     Create::new(node.path, node.data, kind, node.ttl_ms, acl)

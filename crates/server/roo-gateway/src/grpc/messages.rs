@@ -97,7 +97,7 @@ pub(super) fn decode<T: Message + Default>(message: &Bytes) -> Result<T, Problem
         return Err(incomplete());
     }
     if message[0] != 0 {
-        let why = "messages can't be compressed";
+        let why = "compressed messages aren't supported";
         return Err(Problem::new(
             StatusCode::NOT_IMPLEMENTED,
             "UNIMPLEMENTED",

@@ -85,7 +85,7 @@ impl Connection {
                 Ok(Request::Operation(convert::operation(call)?, items))
             }
             None => Err(Problem::bad_request(
-                "the request is empty, or unknown here",
+                "the request is empty or has an unknown type",
             )),
         }
     }
@@ -135,7 +135,11 @@ fn decode_open(first: Option<SessionRequest>) -> Result<Open, Status> {
             session: SessionId(session),
             password,
         }),
-        (_, Err(_)) => return Err(Status::invalid_argument("the password has a wrong length")),
+        (_, Err(_)) => {
+            return Err(Status::invalid_argument(
+                "the password has the wrong length",
+            ));
+        }
     };
     Ok(Open {
         id,

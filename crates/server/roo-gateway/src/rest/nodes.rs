@@ -17,16 +17,16 @@ use crate::problem::Problem;
 
 /// Read a node.
 ///
-/// With `Accept: application/octet-stream`, the answer is the data as it is. `If-None-Match` with an
+/// With `Accept: application/octet-stream`, the response is the raw data. `If-None-Match` with an
 /// ETag saves the transfer if the data hasn't changed.
 #[utoipa::path(
     get,
-    operation_id = "read_node",
+    operation_id = "get_node",
     path = "/v1/nodes/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash"),
-        ("sync" = Option<bool>, Query, description = "Let the server catch up with its leader first"),
+        ("path" = String, Path, description = "The node's path, without the leading slash"),
+        ("sync" = Option<bool>, Query, description = "Sync with the leader before reading"),
     ),
     responses(
         (status = 200, body = Node, headers(("ETag" = String, description = "Identifies this state of the data"))),
@@ -64,7 +64,7 @@ pub(super) async fn get(mut call: Call) -> Result<Response, Problem> {
     operation_id = "node_exists",
     path = "/v1/nodes/{path}",
     tag = "nodes",
-    params(("path" = String, Path, description = "The node's path, without the first slash")),
+    params(("path" = String, Path, description = "The node's path, without the leading slash")),
     responses(
         (status = 200, headers(("ETag" = String, description = "Identifies this state of the data"))),
         (status = 404, description = "There is no such node"),
@@ -77,18 +77,18 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
 
 /// Set a node's data.
 ///
-/// `If-Match` changes the node only if it still has this ETag. `If-None-Match: *`
-/// creates the node, and fails if it exists. Without either, the node is created if it doesn't exist.
-/// A body is the data as it is, unless its type is `application/json`.
+/// `If-Match` changes the node only if it still has this ETag. `If-None-Match: *` creates the node,
+/// and fails if it exists. Without either, the node is created if it doesn't exist. The body is the
+/// raw data, unless its type is `application/json`.
 #[utoipa::path(
     put,
-    operation_id = "write_node",
+    operation_id = "set_node",
     path = "/v1/nodes/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash"),
+        ("path" = String, Path, description = "The node's path, without the leading slash"),
         ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
-        ("If-None-Match" = Option<String>, Header, description = "* if the node mustn't exist"),
+        ("If-None-Match" = Option<String>, Header, description = "* to fail if the node exists"),
         ("parents" = Option<bool>, Query, description = "Create missing parents, too"),
     ),
     request_body(content(
@@ -97,8 +97,8 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
     )),
     responses(
         (status = 200, body = Written),
-        (status = 201, body = Written, description = "The node is new"),
-        (status = 412, body = Problem, description = "A condition doesn't hold"),
+        (status = 201, body = Written, description = "The node was created"),
+        (status = 412, body = Problem, description = "The precondition failed"),
         (status = "default", body = Problem),
     )
 )]
@@ -151,7 +151,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
 
 /// Create a node.
 ///
-/// The path of a sequential node gets a counter. A body is the data as it is, unless its type is
+/// The path of a sequential node gets a counter. The body is the raw data, unless its type is
 /// `application/json`; `mode` and `ttl_ms` are parameters then. Ephemeral nodes need a session of
 /// their own: see `/v1/session`.
 #[utoipa::path(
@@ -160,10 +160,10 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
     path = "/v1/nodes/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash"),
+        ("path" = String, Path, description = "The node's path, without the leading slash"),
         ("parents" = Option<bool>, Query, description = "Create missing parents, too"),
-        ("mode" = Option<Mode>, Query, description = "For a body of another type than `application/json`"),
-        ("ttl_ms" = Option<u64>, Query, description = "For a body of another type than `application/json`"),
+        ("mode" = Option<Mode>, Query, description = "Only allowed if the body isn't `application/json`"),
+        ("ttl_ms" = Option<u64>, Query, description = "Only allowed if the body isn't `application/json`"),
     ),
     request_body(content(
         (NewNode = "application/json"),
@@ -202,13 +202,13 @@ pub(super) async fn create(mut call: Call) -> Result<Response, Problem> {
     path = "/v1/nodes/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash"),
+        ("path" = String, Path, description = "The node's path, without the leading slash"),
         ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
         ("recursive" = Option<bool>, Query, description = "Delete everything below it, too"),
-        ("limit" = Option<u32>, Query, description = "The most nodes to delete; 1000 without this"),
+        ("limit" = Option<u32>, Query, description = "Maximum number of nodes to delete (default: 1000). Requires `recursive`"),
     ),
     responses(
-        (status = 204, description = "The node is gone"),
+        (status = 204, description = "The node was deleted"),
         (status = 412, body = Problem, description = "The node has changed"),
         (status = "default", body = Problem),
     )
@@ -225,7 +225,7 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, Problem> {
                 .await
         }
         (true, Some(_)) => {
-            let why = "If-Match says nothing about the nodes below: leave out recursive";
+            let why = "If-Match can't be combined with recursive";
             Err(Problem::bad_request(why))
         }
         (false, _) if limit.is_some() => Err(Problem::bad_request("limit needs recursive=true")),
@@ -240,10 +240,10 @@ pub(super) async fn delete(mut call: Call) -> Result<Response, Problem> {
 /// Read a node's access control list.
 #[utoipa::path(
     get,
-    operation_id = "read_acl",
+    operation_id = "get_acl",
     path = "/v1/acl/{path}",
     tag = "nodes",
-    params(("path" = String, Path, description = "The node's path, without the first slash")),
+    params(("path" = String, Path, description = "The node's path, without the leading slash")),
     responses(
         (status = 200, body = AccessList, headers(("ETag" = String, description = "Identifies this state of the ACL"))),
         (status = "default", body = Problem),
@@ -256,11 +256,11 @@ pub(super) async fn acl(call: Call) -> Result<Response, Problem> {
 /// Replace a node's access control list.
 #[utoipa::path(
     put,
-    operation_id = "write_acl",
+    operation_id = "set_acl",
     path = "/v1/acl/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash"),
+        ("path" = String, Path, description = "The node's path, without the leading slash"),
         ("If-Match" = Option<String>, Header, description = "The ETag that the ACL must have"),
     ),
     request_body = NewAccessList,
@@ -282,7 +282,7 @@ pub(super) async fn set_acl(mut call: Call) -> Result<Response, Problem> {
     set.await.map_err(Problem::for_conditional_request)
 }
 
-/// See who the server takes you for.
+/// List the caller's authenticated identities.
 #[utoipa::path(
     get,
     operation_id = "who_am_i",
@@ -294,7 +294,7 @@ pub(super) async fn who_am_i(call: Call) -> Result<Response, Problem> {
     call.execute(Operation::WhoAmI).await
 }
 
-/// List a node's children, one page after the other.
+/// List a node's children, with pagination.
 ///
 /// Older children are on earlier pages. The names on a page are sorted. A child that exists all the time
 /// is on exactly one page.
@@ -304,10 +304,10 @@ pub(super) async fn who_am_i(call: Call) -> Result<Response, Problem> {
     path = "/v1/children/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash"),
+        ("path" = String, Path, description = "The node's path, without the leading slash"),
         ("after" = Option<String>, Query, description = "`next` of the previous page"),
-        ("limit" = Option<u32>, Query, description = "The most names, from 1 to 10,000; 1000 without this"),
-        ("sync" = Option<bool>, Query, description = "Let the server catch up with its leader first"),
+        ("limit" = Option<u32>, Query, description = "Maximum number of names per page (default: 1000)"),
+        ("sync" = Option<bool>, Query, description = "Sync with the leader before reading"),
     ),
     responses((status = 200, body = Children), (status = "default", body = Problem))
 )]
@@ -332,17 +332,17 @@ pub(super) async fn children(mut call: Call) -> Result<Response, Problem> {
     operation_id = "sync",
     path = "/v1/sync/{path}",
     tag = "nodes",
-    params(("path" = String, Path, description = "A node's path, without the first slash")),
+    params(("path" = String, Path, description = "A node's path, without the leading slash")),
     responses((status = 204, description = "Done"), (status = "default", body = Problem))
 )]
 pub(super) async fn sync(call: Call) -> Result<Response, Problem> {
     call.execute(Operation::Sync(call.path.clone())).await
 }
 
-/// Make several changes together, or none.
+/// Apply several changes atomically.
 #[utoipa::path(
     post,
-    operation_id = "change_together",
+    operation_id = "multi",
     path = "/v1/multi",
     tag = "nodes",
     request_body = Transaction,

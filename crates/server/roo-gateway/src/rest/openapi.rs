@@ -1,6 +1,8 @@
 //! The OpenAPI document at `/v1/openapi.json`, generated from the `utoipa` attributes of the
 //! handlers.
 
+mod constraints;
+
 use std::sync::OnceLock;
 
 use serde_json::{Value, json};
@@ -14,8 +16,8 @@ use crate::{json as types, problem, websocket};
 #[openapi(
     info(
         title = "RooKeeper",
-        description = "ZooKeeper's nodes over HTTP. Log in with Basic authentication, or not at all: \
-                       then you may do what the nodes' access control lists permit everybody.",
+        description = "ZooKeeper's nodes over HTTP. Basic authentication is optional; the nodes' \
+                       ACLs determine what anonymous requests may do.",
         version = "1",
     ),
     paths(
@@ -65,6 +67,7 @@ pub(super) fn description() -> &'static Value {
     DESCRIPTION.get_or_init(|| {
         let mut description = serde_json::to_value(Api::openapi()).unwrap_or_default();
         fill_in_defaults(&mut description);
+        constraints::add(&mut description);
         description
     })
 }
@@ -90,7 +93,7 @@ fn fill_in_defaults(description: &mut Value) {
             .flatten()
         {
             let text = match status.as_str() {
-                "default" => "What has failed, and what to do",
+                "default" => "The request failed",
                 _ => "Done",
             };
             if let Some(response) = response.as_object_mut() {

@@ -24,16 +24,16 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Watch a node.
 ///
-/// The answer is a stream of server-sent events. Their names are those in the member `event` of their
-/// data. The first event is `watching`; from then on, no change is missed unless there is a `gap`. With
-/// `recursive`, everything below the node is watched, too.
+/// The response is a stream of server-sent events. Their names are those in the member `event` of
+/// their data. The first event is `watching`; from then on, no change is missed unless there is a
+/// `gap`. With `recursive`, everything below the node is watched, too.
 #[utoipa::path(
     get,
     operation_id = "watch",
     path = "/v1/watch/{path}",
     tag = "watches",
     params(
-        ("path" = String, Path, description = "The node's path, without the first slash. It needn't exist"),
+        ("path" = String, Path, description = "The node's path, without the leading slash. The node doesn't have to exist"),
         ("recursive" = Option<bool>, Query, description = "Watch everything below it, too"),
     ),
     responses(
@@ -59,16 +59,16 @@ pub(super) async fn watch(mut call: Call) -> Result<Response, Problem> {
 
 /// Follow a subtree without missing a change.
 ///
-/// The answer is a stream of server-sent events: a listing of the subtree at one zxid, then every later
-/// transaction exactly once, with the data. To continue after an event, on any server, send its
-/// `position` as `since` or `Last-Event-ID`; `EventSource` does that by itself.
+/// The response is a stream of server-sent events: a listing of the subtree at one zxid, then every
+/// later transaction exactly once, with the data. To continue after an event, on any server, send
+/// its `position` as `since` or `Last-Event-ID`; `EventSource` does that by itself.
 #[utoipa::path(
     get,
     operation_id = "feed",
     path = "/v1/feed/{path}",
     tag = "watches",
     params(
-        ("path" = String, Path, description = "The subtree's path, without the first slash. It needn't exist"),
+        ("path" = String, Path, description = "The subtree's path, without the leading slash. The node doesn't have to exist"),
         ("since" = Option<String>, Query, description = "Send the changes after this position, and no listing"),
         ("Last-Event-ID" = Option<String>, Header, description = "Replaces `since`"),
     ),
