@@ -293,12 +293,13 @@ impl<T: Copy> Connection<T> {
                 sent_ns: self.ping_sent_ns,
             }),
             xid => {
-                let request = self.in_flight.pop_front().with_context(|| {
-                    format!("{}: a reply to xid {xid}, which was not asked", self.server)
-                })?;
+                let request = self
+                    .in_flight
+                    .pop_front()
+                    .with_context(|| format!("{}: unexpected reply with xid {xid}", self.server))?;
                 ensure!(
                     request.xid == xid,
-                    "{}: a reply to xid {xid} where xid {} was due",
+                    "{}: received a reply with xid {xid}, expected xid {}",
                     self.server,
                     request.xid
                 );

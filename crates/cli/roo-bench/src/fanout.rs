@@ -109,7 +109,7 @@ impl Fanout {
     fn receive(&mut self) -> Result<()> {
         let had_activity = self.pool.poll_once(REPLY_TIMEOUT, |index, message| {
             if let Message::Reply { head, .. } = message {
-                ensure!(head.err == 0, "the server replies with error {}", head.err);
+                ensure!(head.err == 0, "the server returned error {}", head.err);
                 return Ok(());
             }
             let is_expected = std::mem::take(&mut self.awaits_event[index]);

@@ -166,7 +166,7 @@ impl Bench {
     fn new(args: BenchArgs, tls: Option<Arc<ClientTls>>) -> Result<Self> {
         ensure!(
             args.value_size <= VALUE_SIZE_MAX,
-            StartError::Invalid(format!("--value-size is at most {VALUE_SIZE_MAX}"))
+            StartError::Invalid(format!("--value-size must be at most {VALUE_SIZE_MAX}"))
         );
         ensure!(
             args.rate.is_none_or(|rate| rate > 0.0),
@@ -527,7 +527,7 @@ impl WorkerResults {
             match self.workers_done.recv_timeout(pause) {
                 Ok(tally) => self.tallies.push(tally?),
                 Err(RecvTimeoutError::Timeout) => return Ok(()),
-                Err(RecvTimeoutError::Disconnected) => bail!("a thread of the generator died"),
+                Err(RecvTimeoutError::Disconnected) => bail!("a load generator thread panicked"),
             }
         }
         Ok(())
@@ -573,7 +573,7 @@ fn resolve(server: &str, tls: Option<&ClientTls>) -> Result<Target> {
     let name = name.trim_matches(['[', ']']).to_owned();
     let tls = tls.map(|tls| {
         let name = ServerName::try_from(name);
-        let name = name.with_context(|| format!("{server} can't be in a certificate"))?;
+        let name = name.with_context(|| format!("{server} isn't a valid TLS server name"))?;
         anyhow::Ok((tls.config(), name))
     });
     let tls = tls.transpose()?;

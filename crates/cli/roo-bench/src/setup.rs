@@ -128,7 +128,7 @@ impl SetupSession {
             return Ok(Vec::new());
         };
         decode_names(reply.get(16..).unwrap_or_default())
-            .with_context(|| format!("the list of the children of {path} is cut short"))
+            .with_context(|| format!("the child list of {path} is truncated"))
     }
 
     /// Watches a node, and returns whether it exists.
@@ -169,7 +169,7 @@ impl SetupSession {
         match int_at(&reply, 12) {
             0 => Ok(Some(reply)),
             NO_NODE => Ok(None),
-            err => bail!("read {path}: the server replies with error {err}"),
+            err => bail!("read {path}: the server returned error {err}"),
         }
     }
 
@@ -197,7 +197,7 @@ impl SetupSession {
             for xid in first_xid..self.next_xid {
                 let err = int_at(&self.read_reply(xid)?, 12);
                 if err != 0 && !accepted_errors.contains(&err) {
-                    bail!("create or delete a znode: the server replies with error {err}");
+                    bail!("create or delete a znode: the server returned error {err}");
                 }
             }
         }
@@ -224,7 +224,7 @@ impl SetupSession {
         let reply_xid = int_at(&reply, 0);
         ensure!(
             reply_xid == xid,
-            "a reply to xid {reply_xid} where xid {xid} was due"
+            "received a reply with xid {reply_xid}, expected xid {xid}"
         );
         Ok(reply)
     }

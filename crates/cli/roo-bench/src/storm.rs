@@ -113,7 +113,7 @@ impl Watchers<'_> {
                 let state = &mut self.states[index];
                 match message {
                     Message::Reply { request, head } if request.tag => {
-                        ensure!(head.err == 0, "the server replies with error {}", head.err);
+                        ensure!(head.err == 0, "the server returned error {}", head.err);
                         (state.has_watch, state.zxid) = (true, head.zxid);
                         self.reads = self.reads.saturating_add(1);
                         if head.first_body_int == Some(self.requests.final_length) {
@@ -193,7 +193,7 @@ fn call(pool: &mut SessionPool<()>, request: &Template) -> Result<u64> {
     while pool.connections[0].in_flight() > 0 {
         let had_activity = pool.poll_once(REPLY_TIMEOUT, |_, message| {
             if let Message::Reply { head, .. } = message {
-                ensure!(head.err == 0, "the server replies with error {}", head.err);
+                ensure!(head.err == 0, "the server returned error {}", head.err);
             }
             Ok(())
         })?;
@@ -315,7 +315,7 @@ impl Bench {
             (watched, changed.join(), tally.join())
         });
         watched?;
-        let died = |_| anyhow!("a thread of the generator died");
+        let died = |_| anyhow!("a load generator thread panicked");
         let ((changes, last_ns), tally) = (changed.map_err(died)??, tally.map_err(died)??);
         let usage = self.usage(from, self.sample()?);
         writer.close();

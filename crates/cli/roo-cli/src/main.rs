@@ -60,19 +60,19 @@ enum Command {
     Server(server::ServerArguments),
     /// Start a secure ensemble, and print the command for the other hosts.
     ///
-    /// Run it again to start this host's server again.
+    /// Run it again to restart this host's server.
     Init(roo_ops::setup::InitArguments),
-    /// Add this host to an ensemble of `roo init`.
+    /// Add this host to an ensemble created by `roo init`.
     ///
-    /// Run it again to continue after an interruption, or to start this host's server again.
+    /// Run it again to continue after an interruption, or to restart this host's server.
     Join(roo_ops::setup::JoinArguments),
     /// Create, list and revoke the tokens for `roo join`.
     Token(roo_ops::setup::tokens::TokenArguments),
     /// Run an ensemble on this machine, for development.
     Ensemble(ensemble::EnsembleArguments),
-    /// Show or check transaction logs, also Apache ZooKeeper's.
+    /// Show or check transaction logs, including Apache ZooKeeper's.
     Log(files::LogArguments),
-    /// Show or check snapshots, also Apache ZooKeeper's.
+    /// Show or check snapshots, including Apache ZooKeeper's.
     Snapshot(files::SnapshotArguments),
     /// Save, check, show and compare backups.
     Backup(backup::BackupArguments),
@@ -113,9 +113,9 @@ enum Command {
     Leader(ensemble::leader::LeaderArguments),
     /// Find problems in an ensemble, and say what to do about them.
     Doctor(doctor::DoctorArguments),
-    /// Show what has happened: elections, lost servers and sessions.
+    /// Show recent events: elections, lost servers and sessions.
     Events(roo_ops::events::EventsArguments),
-    /// Bring back a subtree that was deleted by mistake.
+    /// Restore a subtree that was deleted by mistake.
     Undo(roo_ops::undo::UndoArguments),
     /// Migrate from Apache ZooKeeper or another service.
     Migrate(migrate::MigrateArguments),

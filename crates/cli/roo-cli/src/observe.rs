@@ -192,8 +192,8 @@ impl Observer {
         }
         if ensemble.is_voter(self.id) {
             let text = format!(
-                "the ensemble has a new server {0}, and the observer in {1} has the same number: \
-                 use another directory",
+                "the ensemble has a new server {0}, and the observer in {1} has the same ID: use \
+                 another directory",
                 self.id.0,
                 dir.display()
             );
@@ -237,7 +237,7 @@ fn with_ensemble_address(
         return Ok(connect);
     };
     if connect.server.is_some() {
-        let text = "name the ensemble's server either with --server or without it";
+        let text = "specify the server either as an argument or with --server, not both";
         return Err(Failure::usage(text));
     }
     if Path::new(text).is_file() {
@@ -324,8 +324,8 @@ fn check_id(id: i64, ensemble: &Ensemble) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "--id {id}: the observer's number must be larger than those of the ensemble's servers, the \
-         last of which is {greatest}"
+        "--id {id}: the observer's ID must be greater than the ensemble's highest server ID, \
+         {greatest}"
     )))
 }
 

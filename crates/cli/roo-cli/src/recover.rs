@@ -25,8 +25,7 @@ use crate::server::{ConfigArguments, read_config, start_failure};
 #[derive(Args, Debug)]
 #[command(
     after_help = "Use this command if an ensemble waits for servers or files that won't come back, \
-or if a server refuses to start on its data. It shows what is left, and asks before it gives \
-anything up.
+or if a server refuses to start on its data. It shows what is left, and asks before it discards anything.
 
 For an ensemble, start all servers that still exist, and run it once, on the machine of any of \
 them. Run it as the server's user or as root, with the same configuration as `roo server`.

@@ -398,7 +398,7 @@ fn serve(
     events: Arc<EventLog>,
 ) -> Result<(), Failure> {
     if let Err(error) = raise_descriptor_limit() {
-        tracing::warn!(%error, "cannot raise the limit of open files; the server may run out of connections");
+        tracing::warn!(%error, "cannot raise the open file limit; the server may run out of connections");
     }
     let data_dir = config.data_dir.clone();
     let format = config.log_format;
@@ -526,7 +526,7 @@ mod tests {
         assert_eq!(
             (unknown.to_string().as_str(), unknown.exit_code),
             (
-                "--id: id=3: server 3 isn't one of 1, 2: correct the number, or add a server.3 \
+                "--id: id=3: server 3 isn't one of 1, 2: correct the ID, or add a server.3 \
                  line to the configuration of every server; if this server was removed, leave it \
                  stopped",
                 1,

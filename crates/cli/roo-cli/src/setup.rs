@@ -119,7 +119,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<()> {
         .with_context(|| format!("cannot run {program}"))?;
     ensure!(
         output.status.success(),
-        "{program} {} has failed: {}",
+        "{program} {} failed: {}",
         arguments.join(" "),
         String::from_utf8_lossy(&output.stderr).trim()
     );

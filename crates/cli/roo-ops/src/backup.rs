@@ -220,7 +220,7 @@ fn print_summary(out: &mut Output, name: impl Display, replay: &Replay) -> Resul
 
 fn restorable_range_text(from: Point, to: Point) -> String {
     let [from, to] = [from, to].map(|it| format!("{}, {}", it.zxid, terminal::utc(it.time.0)));
-    format!("can be restored: every moment from {from}, to {to}")
+    format!("can be restored: any point in time from {from}, to {to}")
 }
 
 fn range_json(from: Point, to: Point) -> Value {
@@ -352,7 +352,10 @@ fn find(replay: &Replay, path: &str) -> Result<NodeId> {
     let found = replay.state.tree.find(path);
     found.with_context(|| {
         let zxid = replay.state.last_zxid();
-        format!("{path} does not exist in the backup at {zxid}; --at selects an earlier moment")
+        format!(
+            "{path} does not exist in the backup at {zxid}; use --at to select an earlier \
+                 point in time"
+        )
     })
 }
 

@@ -175,8 +175,8 @@ impl BackupSource {
         };
         ensure!(
             contains_moment,
-            "{} contains only the data at {zxid}; other moments need a directory with snapshots \
-             and logs",
+            "{} contains only the data at {zxid}; point-in-time recovery needs a directory with \
+             snapshots and logs",
             self.path.display()
         );
         let mut replay = Replay::new(snapshot, &self.path);

@@ -75,7 +75,7 @@ enum Command {
     ///
     /// Servers use a new file without a restart.
     Renew {
-        /// Files that `roo cert server` or `roo cert client` has written
+        /// Files written by `roo cert server` or `roo cert client`
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
         /// Days until the new certificates expire
@@ -144,7 +144,7 @@ fn create_authority(dir: &Path, name: &str, validity: Validity, out: &mut Output
     for file in [&certificate, &key] {
         ensure!(
             !file.exists(),
-            already_exists_error(file, "another --dir is for another CA")
+            already_exists_error(file, "to create another CA, use a different --dir")
         );
     }
     create_dir(dir)?;

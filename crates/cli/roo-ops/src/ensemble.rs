@@ -107,7 +107,8 @@ pub fn run(
     let dir = arguments.dir.as_deref();
     let folder = EnsembleDir::new(dir.unwrap_or(Path::new("ensemble")))?;
     if global_options.is_given() && !matches!(arguments.command, Command::Status(_)) {
-        let text = "--server and the like do not apply to the servers of roo ensemble up";
+        let text =
+            "connection options such as --server do not apply to the servers of roo ensemble up";
         return Err(Failure::usage(text));
     }
     match arguments.command {
@@ -184,7 +185,7 @@ fn kill(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
         bail!("server {id} is not running");
     };
     state_file::signal(process.pid, Signal::KILL)?;
-    wait_until("the server did not end in time", || {
+    wait_until("the server did not exit in time", || {
         !folder.is_running(server)
     })?;
     let text = format!("server {id} killed; restart it with roo ensemble start {id}");

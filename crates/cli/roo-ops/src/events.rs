@@ -23,7 +23,7 @@ Examples:
   roo events /locks/reindex   why was this lock lost?"
 )]
 pub struct EventsArguments {
-    /// Of the clients' events, show only those about this path or session
+    /// Show client events only for this path or session
     #[arg(value_name = "PATH|SESSION", value_parser = parse_subject)]
     subject: Option<String>,
     /// Start this long ago, or at a time such as '2026-12-23 14:05'

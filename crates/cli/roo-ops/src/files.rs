@@ -59,7 +59,7 @@ enum LogAction {
   roo log show /app/config --at '10m ago'  the last change before, and the next
   roo log show -r /app --at 14:00..14:10   everything below /app")]
     Show(Box<changes::ShowArguments>),
-    /// Print the writes that this server had, and that its ensemble has given up.
+    /// Print the writes that this server had, but that its ensemble has discarded.
     ///
     /// They are in the directories version-2.lost-DATE. The last few may never have been
     /// acknowledged. `roo restore` brings their data back.

@@ -30,7 +30,7 @@ pub struct PingArguments {
     /// Also require that the server serves all requests
     #[arg(long)]
     ready: bool,
-    /// Count a failed TLS handshake as a sign of life: a restart doesn't renew a certificate
+    /// Report the server as alive if the TLS handshake fails, since a restart wouldn't fix that
     #[arg(long, hide = true, conflicts_with = "ready")]
     accept_refusal: bool,
     /// How long to wait for the answer

@@ -97,7 +97,7 @@ fn parse_limit<const LEAST: u64>(text: &str) -> Result<Change, String> {
     }
     let number = parse_size(text)?;
     let limit = i64::try_from(number).ok().filter(|_| number >= LEAST);
-    let limit = limit.ok_or_else(|| format!("write a number of at least {LEAST}, or none"))?;
+    let limit = limit.ok_or_else(|| format!("expected a number of at least {LEAST}, or none"))?;
     Ok(Change(Some(limit)))
 }
 

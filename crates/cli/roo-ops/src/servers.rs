@@ -102,11 +102,12 @@ impl FourLetterClient {
         let answer = four_letter_word(address, word, &self.0).await;
         answer.map_err(|error| match error.kind() {
             ErrorKind::Unreachable(why) => {
-                ProbeErrorKind::Unreachable.error(format!("not reachable: {why}"))
+                let cause = why.split(" (os error").next().unwrap_or_default();
+                ProbeErrorKind::Unreachable.error(cause)
             }
             ErrorKind::TimedOut => {
                 let timeout = self.0.connect_timeout;
-                ProbeErrorKind::Unreachable.error(format!("no answer within {timeout:?}"))
+                ProbeErrorKind::Unreachable.error(format!("timed out after {timeout:?}"))
             }
             ErrorKind::Rejected(why) => ProbeErrorKind::Rejected.error(why),
             _ => ProbeErrorKind::Rejected.error(error.reason().to_string()),

@@ -85,13 +85,13 @@ pub struct InitArguments {
 /// Arguments of `roo join`.
 #[derive(Args, Debug)]
 pub struct JoinArguments {
-    /// From `roo init` or `roo token create`. Other users of this machine can see arguments [default:
-    /// $ROO_JOIN_TOKEN]
+    /// Join token from `roo init` or `roo token create`. Other users of this machine can see
+    /// arguments [default: $ROO_JOIN_TOKEN]
     pub token: Option<String>,
     /// Read the token from this file
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Take the place of the server with this id; the new one gets another id
+    /// Replace the server with this ID; the new server gets a different ID
     #[arg(long, value_name = "N")]
     replace: Option<i64>,
     #[command(flatten)]
@@ -299,7 +299,7 @@ pub fn finish(dir: &HostDir, token_file: Option<&Path>, json: bool) -> Result<()
                 remove: Some(old), ..
             }) if !is_member && !has(*old) => {
                 return Ok(Err(format!(
-                    "server {old} is gone already, so {start_over}"
+                    "server {old} was already removed, so {start_over}"
                 )));
             }
             Some(pending) => pending,

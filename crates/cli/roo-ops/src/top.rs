@@ -96,7 +96,7 @@ async fn watch(arguments: TopArguments, connect: ConnectArguments) -> Result<(),
     let given = servers::from_options(&connect)?;
     let (targets, note) = match arguments.only_given {
         true if given.is_empty() => {
-            let text = "--only-given needs servers by name; dns-srv:// names none";
+            let text = "--only-given requires HOST:PORT addresses, not dns-srv://";
             return Err(Failure::usage(text));
         }
         true => (given, None),

@@ -80,21 +80,22 @@ fn describe(plan: &Undo) -> String {
         plan.path,
         utc(plan.deleted_at)
     )];
-    lines
-        .extend((plan.nodes > 0).then(|| format!("{} will come back:", count(plan.nodes, "node"))));
+    lines.extend(
+        (plan.nodes > 0).then(|| format!("{} will be restored:", count(plan.nodes, "node"))),
+    );
     lines.extend(plan.first_paths.iter().map(|it| format!("  {it}")));
     let unlisted = plan.nodes.saturating_sub(plan.first_paths.len());
     lines.extend((unlisted > 0).then(|| format!("  and {unlisted} more")));
     let others = [
-        (plan.existing, "Created again since, and not overwritten"),
+        (
+            plan.existing,
+            "Not overwritten (recreated since the deletion)",
+        ),
         (
             plan.skipped,
-            "Ephemeral or not readable for you, and not restored",
+            "Not restored (ephemeral, or no read permission)",
         ),
-        (
-            plan.earlier,
-            "Not part of this delete, but of others in the hour before",
-        ),
+        (plan.earlier, "Deleted separately in the preceding hour"),
     ];
     lines.extend(
         others

@@ -149,7 +149,7 @@ impl ConnectArguments {
         match hosts.servers {
             Servers::Listed(list) => Ok(list.iter().map(ToString::to_string).collect()),
             Servers::DnsSrv(_) => Err(Failure::usage(format!(
-                "{text}: this command needs the servers themselves, as HOST:PORT,HOST:PORT"
+                "{text}: this command requires explicit server addresses, as HOST:PORT,HOST:PORT"
             ))),
         }
     }

@@ -112,7 +112,7 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         }
         // Other invalid paths are refused before the request is sent.
         ErrorKind::BadArguments(_) if error.operation() == "delete" => {
-            format!("cannot delete {path}: every server needs this node")
+            format!("cannot delete {path}: this node is reserved for the server")
         }
         ErrorKind::InvalidAcl => format!(
             "the server rejects the ACL for {path}: it is empty, or has an unknown scheme or an \
@@ -223,7 +223,7 @@ pub fn check_path(path: &str) -> Result<()> {
         "" => "it is empty",
         path if !path.starts_with('/') => "it must start with /",
         path if path.ends_with('/') => "it must not end with /",
-        path if path.contains("//") => "a name in it is empty",
+        path if path.contains("//") => "it contains an empty node name",
         path if path.split('/').any(|name| matches!(name, "." | "..")) => {
             "it must not contain . or .. as a name"
         }

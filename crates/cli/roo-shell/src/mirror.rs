@@ -89,8 +89,8 @@ struct CommonArguments {
     /// Keep running and copy every change
     #[arg(long, short)]
     follow: bool,
-    /// Delete in the target what was deleted in the source; with --force, also what never was in
-    /// the source
+    /// Propagate deletions to the target; with --force, also delete entries that were never in the
+    /// source
     #[arg(long)]
     delete: bool,
     /// Overwrite everything that differs in the target
@@ -241,7 +241,7 @@ impl Task {
         let path = &self.path;
         if !roo_proto::path::is_valid(path) {
             return Err(Failure::usage(format!(
-                "{path:?} is not a valid path; write for example /app/conf"
+                "{path:?} is not a valid path; use a value such as /app/conf"
             )));
         }
         let is_push = matches!(self.direction, Direction::Push { .. });

@@ -63,7 +63,7 @@ impl Signals {
         let mut streams = Vec::new();
         for signal in signals.iter().filter(|signal| !ignored.contains(signal)) {
             let stream = unix::signal(SignalKind::from_raw(signal.as_raw()))
-                .map_err(|error| Failure::failed(format!("cannot listen to signals: {error}")))?;
+                .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
             streams.push((*signal, stream));
         }
         Ok(Self(streams))

@@ -376,7 +376,7 @@ impl Error {
             ErrorKind::Unimplemented => {
                 f.write_str("the server does not support the operation, or has it disabled")
             }
-            ErrorKind::HistoryGone => f.write_str("the server's history lacks this position; list again"),
+            ErrorKind::HistoryGone => f.write_str("the position is no longer available; list again"),
             ErrorKind::TooManyChanges => f.write_str("the nodes change faster than they can be read"),
             ErrorKind::Server(code) => write!(f, "the server returned {} ({})", code.name(), code.0),
             ErrorKind::ConnectionLoss => f.write_str("the connection was lost"),
@@ -384,13 +384,13 @@ impl Error {
                 f.write_str("the session has expired; connect a new client")
             }
             ErrorKind::AuthFailed => f.write_str(
-                "authentication failed: the server rejects the credentials, or requires some",
+                "authentication failed: the credentials are wrong or missing",
             ),
             ErrorKind::LoginFailed(detail) => write!(f, "the login failed: {detail}"),
             ErrorKind::TimedOut => f.write_str("no reply within the request timeout"),
             ErrorKind::Closed => f.write_str("the client is closed"),
             ErrorKind::BadArguments(detail) if detail == REJECTED && self.0.operation == "delete" => {
-                f.write_str("the server needs this node itself")
+                f.write_str("this node is reserved for the server")
             }
             ErrorKind::BadArguments(detail) => write!(f, "invalid arguments: {detail}"),
             ErrorKind::BadConnectString(detail) => write!(f, "invalid connect string: {detail}"),

@@ -9,7 +9,7 @@ use roo_proto::stat::Stat;
 use crate::error::{ErrorKind, Result};
 use crate::types::{CreateOptions, Created, Node, Version};
 
-/// Changes that all take effect, or none. They are applied in order, and later ones see the effects
+/// Changes to apply atomically. They are applied in order, and later ones see the effects
 /// of earlier ones.
 ///
 /// ```
@@ -22,7 +22,7 @@ use crate::types::{CreateOptions, Created, Node, Version};
 /// assert_eq!(transfer.len(), 4);
 /// ```
 #[derive(Clone, Debug, Default)]
-#[must_use = "nothing happens before Client::multi"]
+#[must_use = "does nothing until passed to Client::multi"]
 pub struct Multi(Vec<Op>);
 
 #[derive(Clone, Debug)]
@@ -167,10 +167,9 @@ pub(crate) fn create<'a>(
     options: &'a CreateOptions,
 ) -> Result<Create<'a>, ErrorKind> {
     let (op, flags) = options.kind.wire();
-    let ttl = options
-        .kind
-        .ttl_ms()
-        .ok_or_else(|| ErrorKind::BadArguments("a time to live is 1 ms to 2^40 - 1 ms".into()))?;
+    let ttl = options.kind.ttl_ms().ok_or_else(|| {
+        ErrorKind::BadArguments("the TTL must be between 1 ms and 2^40 - 1 ms".into())
+    })?;
     Ok(Create {
         op,
         path: Some(path),
@@ -207,7 +206,7 @@ pub enum OpResult {
 
 /// Reads that all see the same state of the tree. Requires ZooKeeper 3.6 or later.
 #[derive(Clone, Debug, Default)]
-#[must_use = "nothing happens before Client::multi_read"]
+#[must_use = "does nothing until passed to Client::multi_read"]
 pub struct MultiRead(Vec<ReadOp>);
 
 #[derive(Clone, Debug)]

@@ -563,13 +563,13 @@ impl Session {
                 effects.push(Effect::Resolve);
             }
             Phase::AwaitLink { link, until, .. } if until <= now => {
-                self.end_attempt(now, link, "no connection in time", effects);
+                self.end_attempt(now, link, "the connection attempt timed out", effects);
             }
             Phase::AwaitHandshake { link, until, .. } if until <= now => {
-                self.end_attempt(now, link, "no answer to the handshake in time", effects);
+                self.end_attempt(now, link, "the handshake timed out", effects);
             }
             Phase::LoggingIn { link, until, .. } if until <= now => {
-                self.end_attempt(now, link, "the login took too long", effects);
+                self.end_attempt(now, link, "the login timed out", effects);
             }
             Phase::Connected { link, .. } => {
                 if self.read_deadline() <= now {

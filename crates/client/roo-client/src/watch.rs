@@ -17,7 +17,7 @@ use crate::session::{Event, WatcherId};
 /// A one-shot watch: a future that resolves to its event. It survives reconnects, and then also
 /// reports a change made while the client was disconnected. Dropping it removes the watch.
 #[derive(Debug)]
-#[must_use = "dropping a watch takes it back"]
+#[must_use = "dropping a watch removes it"]
 pub struct OneWatch {
     id: WatcherId,
     event: oneshot::Receiver<Result<WatchEvent, WatchEnd>>,
@@ -69,7 +69,7 @@ impl Drop for OneWatch {
 /// The events of a persistent watch, as a `Stream` or with [`WatchStream::next`]. It survives
 /// reconnects and reports each as [`crate::EventKind::Gap`]. Dropping it removes the watch.
 #[derive(Debug)]
-#[must_use = "dropping a watch takes it back"]
+#[must_use = "dropping a watch removes it"]
 pub struct WatchStream {
     id: WatcherId,
     events: mpsc::Receiver<BufferedEvent>,

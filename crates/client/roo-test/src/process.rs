@@ -59,7 +59,9 @@ impl Process {
             let status = self.child.wait()?;
             let log = self.log.take().and_then(|log| log.join().ok());
             let log = log.unwrap_or_default();
-            return Err(io::Error::other(format!("roo has ended ({status})\n{log}")));
+            return Err(io::Error::other(format!(
+                "roo has exited ({status})\n{log}"
+            )));
         }
         serde_json::from_str(&line).map_err(|_| {
             // The child probably isn't `roo`, and wouldn't understand the shutdown command, so kill

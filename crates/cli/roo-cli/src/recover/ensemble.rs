@@ -170,13 +170,15 @@ fn describe(order: &Order, survey: &Survey, active: &Ensemble) -> String {
     let voters = ensembles.clone().flat_map(Ensemble::voters);
     let absent: BTreeSet<_> = voters.filter(|id| !survey.is_present(*id)).collect();
     lines.push(if absent.is_empty() {
-        "Risk:    acknowledged writes that no server has any more are given up".to_owned()
+        "Risk:    acknowledged writes that no server has any more are lost".to_owned()
     } else {
         let absent = names(absent.iter().copied());
         if left == Zxid::ZERO && had.is_none() && survey.apache.is_empty() {
-            format!("Risk:    none for a new ensemble; otherwise, the data on {absent} is given up")
+            format!(
+                "Risk:    none for a new ensemble; otherwise, the data on {absent} is discarded"
+            )
         } else {
-            format!("Risk:    acknowledged writes that exist only on {absent} are given up")
+            format!("Risk:    acknowledged writes that exist only on {absent} are discarded")
         }
     });
     if let Some(next) = &order.ensemble {
@@ -188,8 +190,8 @@ fn describe(order: &Order, survey: &Survey, active: &Ensemble) -> String {
     };
     if ensembles.any(may_serve) {
         lines.push(format!(
-            "Danger:  the missing servers are a quorum, and may be serving behind a broken network. \
-             Only continue if you know that nothing runs on {}",
+            "Danger:  the missing servers are a quorum, and may be serving behind a network \
+             partition. Only continue if you know that nothing runs on {}",
             names(absent)
         ));
     }
@@ -202,7 +204,8 @@ fn refusal_failure(refusal: Refusal) -> Failure {
             "server {id} has elected a leader. If this server doesn't join it, `roo status` says why"
         ),
         Refusal::LaterEnsemble(ServerId(id)) => format!(
-            "server {id} knows a later list of voters, which may be serving. Run the command there"
+            "server {id} has a newer list of voters, and they may be serving. Run the command \
+             there"
         ),
         Refusal::Silent(ServerId(id)) => format!(
             "server {id} seems to be running, but doesn't answer this server. Try again, run the \

@@ -59,7 +59,7 @@ fn describe(loss: &DataLoss, is_member: bool) -> String {
             loss.highest_known_zxid
         )
     } else {
-        "any later changes; it's unknown whether there were some".to_owned()
+        "any later changes; there may have been none".to_owned()
     };
     let risk = match &loss.former_ensemble {
         Some(members) => format!(

@@ -53,7 +53,7 @@ impl LogLevel {
         let _ = match filter(level) {
             Ok(filter) => self.0.reload(filter),
             Err(error) => {
-                tracing::warn!("logLevel={level}: {error}; the old level stays");
+                tracing::warn!("logLevel={level}: {error}; keeping the current level");
                 Ok(())
             }
         };

@@ -41,7 +41,7 @@ pub(super) fn handle_signal(
             "ignored SIGQUIT: there is no JVM, so there is no thread dump; use the four-letter \
              word mntr instead"
         ),
-        _ => tracing::warn!(signal, "ignored a signal that has no meaning here"),
+        _ => tracing::warn!(signal, "ignored an unsupported signal"),
     }
     false
 }
@@ -68,7 +68,7 @@ impl ConfigSource<'_> {
         let config = match configure(&mut settings, self.arguments) {
             Ok(config) => config,
             Err(error) => {
-                tracing::error!("received SIGHUP, but the old configuration stays: {error}");
+                tracing::error!("received SIGHUP, but cannot reload the configuration: {error}");
                 return;
             }
         };
@@ -84,10 +84,10 @@ impl ConfigSource<'_> {
         }
         if !need_restart.is_empty() {
             let names = need_restart.join(", ");
-            tracing::warn!("changed, but without effect until the server restarts: {names}");
+            tracing::warn!("these changed settings require a restart: {names}");
         }
         if server.reload_certificates() {
-            tracing::info!("reading the certificates again");
+            tracing::info!("reloading the certificates");
         }
     }
 }

@@ -130,7 +130,7 @@ fn backups_can_be_checked_shown_compared_and_exported() {
     let (fixture, zxid) = accident();
     let check = offline(&fixture, &["backup", "check", "data"]);
     check.assert_code(0);
-    check.assert_out("can be restored: every moment from 0x0");
+    check.assert_out("can be restored: any point in time from 0x0");
 
     let show = ["backup", "show", "data", "/app/config"];
     offline(&fixture, &show).refused(1, "/app/config does not exist in the backup");

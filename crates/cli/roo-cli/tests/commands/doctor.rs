@@ -47,12 +47,12 @@ fn a_server_that_is_down_is_found_from_another() {
         let found = problems.iter().any(|problem| problem.starts_with(start));
         assert!(found, "{start}: {output:?}");
     };
-    is_found(&ill, "server 3 doesn't answer");
+    is_found(&ill, "server 3 is unreachable");
     // Without a quorum, no session tells where the others are.
     ensemble.roo(&["kill", "2"]);
     let worse = doctor(&["--json"]);
-    is_found(&worse, "server 2 doesn't answer");
-    is_found(&worse, "server 3 doesn't answer");
+    is_found(&worse, "server 2 is unreachable");
+    is_found(&worse, "server 3 is unreachable");
 }
 
 #[test]

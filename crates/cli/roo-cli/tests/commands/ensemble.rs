@@ -89,8 +89,8 @@ fn servers_can_be_stopped_and_restarted_from_another_terminal() {
         ensemble.roo(&["kill", id]).assert_code(0);
     }
     let status = ensemble.await_status(|output| output.out.contains("Not serving: no leader"));
-    status.assert_out("server 1 doesn't answer at ");
-    status.assert_out(": not running");
+    status.assert_out("server 1 is unreachable at ");
+    status.assert_out(" has exited)");
     assert_eq!(ensemble.roo(&["status"]).code, Some(1));
     for id in ["1", "2"] {
         ensemble.roo(&["start", id]).assert_code(0);

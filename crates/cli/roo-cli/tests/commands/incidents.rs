@@ -26,11 +26,11 @@ fn undo_finds_the_top_asks_and_overwrites_nothing() {
         .roo(&args("undo /app/a/x"))
         .assert_code(6)
         .assert_out("of 127.0.0.1:")
-        .assert_out("5 nodes will come back");
+        .assert_out("5 nodes will be restored");
     fixture.ok(&args("create -p /app/b new"));
     fixture
         .ok(&args("undo /app --yes"))
-        .assert_out("not overwritten: 2 nodes")
+        .assert_out("Not overwritten (recreated since the deletion): 2 nodes")
         .assert_out("Restored 3 nodes");
     fixture.ok(&args("get /app/b")).assert_out("new");
     fixture.ok(&args("get /app/a/x")).assert_out("one");

@@ -40,7 +40,7 @@ fn servers_with_the_same_data_pass_until_one_is_down() {
     assert_eq!(report["go"], false);
     let findings = report["findings"].as_array().unwrap();
     let mut problems = findings.iter().filter_map(|it| it["problem"].as_str());
-    let is_found = problems.any(|problem| problem.starts_with("server 3 doesn't answer"));
+    let is_found = problems.any(|problem| problem.starts_with("server 3 is unreachable"));
     assert!(is_found, "{output:?}");
 }
 

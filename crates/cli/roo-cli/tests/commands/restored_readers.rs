@@ -89,7 +89,7 @@ fn check_mirror_and_feed(size: usize, undone: usize, later: usize) {
     restore(&mut cluster);
     write_elsewhere(&cluster, later);
     await_file("good");
-    run(&cluster, dir, &watch).refused(1, "is gone");
+    run(&cluster, dir, &watch).refused(1, "is no longer available");
 }
 
 #[test]

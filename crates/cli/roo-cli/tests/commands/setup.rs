@@ -107,7 +107,7 @@ fn two_hosts_join_at_once_and_the_first_is_replaced_at_its_own_address() {
     for server in &others {
         server.await_out("Joined as server");
     }
-    d.is_refused(&join, "the token is used up");
+    d.is_refused(&join, "the token has no uses left");
     let token = b.token("--uses 1");
     d.start(&format!("{token} --replace 1"))
         .await_log("server 1 is still running");

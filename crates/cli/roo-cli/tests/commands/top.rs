@@ -31,7 +31,7 @@ fn reachable_and_unreachable_servers_are_shown() {
     assert_contains(&shown, "standalone");
     assert_contains(&shown, "down");
     assert!(
-        shown.contains("not reachable") && !shown.contains('\x1b'),
+        shown.contains("is unreachable") && !shown.contains('\x1b'),
         "{shown}"
     );
 

@@ -44,7 +44,7 @@ pub(super) async fn check_with_details(
         .all(|it| matches!(it.details, Some(Err(NoDetails::Refused(_)))));
     if is_refused && serves_strangers(connect).await.unwrap_or(false) {
         health.findings.push(warning(
-            "open to strangers: this command could read without a login",
+            "open to unauthorized access: this command could read without a login",
             "only ACLs and firewalls protect the data",
             "run this on a server's machine to see what is open",
         ));

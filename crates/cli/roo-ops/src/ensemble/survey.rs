@@ -35,9 +35,9 @@ pub(super) async fn query_local_ensemble(
             let why = match (&report.result, server.process) {
                 (Ok(_), _) => "another program answers at its port".to_owned(),
                 (Err(_), Some(process)) => {
-                    format!("not running: process {} has ended", process.pid)
+                    format!("process {} has exited", process.pid)
                 }
-                (Err(_), None) => "not running: it was stopped".to_owned(),
+                (Err(_), None) => "it was stopped".to_owned(),
             };
             report.result = Err(ProbeErrorKind::Stopped.error(why));
         }

@@ -206,7 +206,7 @@ fn assign_ports(servers: u16, options: &ServerOptions) -> Result<Ensemble> {
         let mut take = |port: &u16| is_free(*port) && taken.insert(*port);
         let Some(first) = given else {
             let found = (default..=u16::MAX).find(take);
-            return found.with_context(|| format!("no free ports from {default} up"));
+            return found.with_context(|| format!("no free ports at or above {default}"));
         };
         ensure!(first != 0, "{option} 0 needs --temporary");
         let port = port_of(id, first)?;

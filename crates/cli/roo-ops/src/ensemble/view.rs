@@ -199,7 +199,7 @@ mod tests {
             "1 follower 1 0x100000001 2 7 3m - 3.0GiB - h:1",
             "2 down - - - - - - - - h:2",
             "3 leader 1 0x100000003 0 7 3m - 3.0GiB - h:3",
-            "! server 2 doesn't answer at h:2: gone",
+            "! server 2 is unreachable at h:2 (gone)",
         ];
         assert_eq!(Vec::from_iter(text(&health).lines().map(squeeze)), expected);
         let object = to_json(&health);

@@ -77,7 +77,7 @@ impl OldFiles {
         }
         as_first.findings.push(note(
             format!("the file was checked as that of server {first}"),
-            "its data directory isn't on this machine, so it isn't known whose it is",
+            "its data directory isn't on this machine, so its server ID is unknown",
             "if it's another server's, add --id and its number",
         ));
         Ok(as_first)
@@ -140,7 +140,7 @@ impl OldConfig {
         let warnings = settings.warnings.into_iter().map(|text| {
             warning(
                 text,
-                "RooKeeper starts with this file, but doesn't do everything that it asks for",
+                "RooKeeper starts with this file, but ignores some of its settings",
                 "check whether you need this setting; it can stay in case you roll back",
             )
         });
@@ -242,7 +242,7 @@ fn compatibility_problems(config: &ServerConfig) -> Vec<Finding> {
     let Some(ensemble) = &config.ensemble else {
         return vec![error(
             "the configuration lists no other server",
-            "the clients of a single server can't go elsewhere while it's replaced",
+            "the clients of a single server can't fail over while it's being replaced",
             "stop it, and start RooKeeper with the same file: this takes a few seconds",
         )];
     };
@@ -322,7 +322,8 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
             config.metrics.provider == MetricsProvider::Prometheus,
             note(
                 "most metrics about the JVM will be missing",
-                "there is none; jvm_memory_bytes_used and jvm_threads_current describe the process",
+                "RooKeeper has no JVM; jvm_memory_bytes_used and jvm_threads_current describe \
+                 the process",
                 "check dashboards and alerts that use other metrics named jvm_*",
             ),
         ),

@@ -39,7 +39,7 @@ pub(super) fn findings(status: &EnsembleHealth) -> Vec<Finding> {
     if status.is_standalone() {
         findings.push(error(
             "this server is standalone",
-            "its clients can't go elsewhere while it's replaced",
+            "its clients can't fail over while it's being replaced",
             "stop it, and start RooKeeper with the same zoo.cfg: this takes a few seconds",
         ));
         return findings;
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn a_stopped_server_is_a_reason_to_wait() {
         let mut servers = apaches();
-        servers[0].result = Err(ProbeErrorKind::Stopped.error("not reachable: connection refused"));
+        servers[0].result = Err(ProbeErrorKind::Stopped.error("connection refused"));
         let leader = servers[2].result.as_mut().unwrap();
         let ensemble = leader.status.ensemble.get_or_insert_default();
         ensemble.synced_followers = Some(1);
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(
             problems(&findings(&status)),
             [
-                "server 1 doesn't answer at zk1:2181: not reachable: connection refused",
+                "server 1 is unreachable at zk1:2181 (connection refused)",
                 "only 2 of 3 voters are in sync"
             ]
         );

@@ -68,7 +68,7 @@ impl Plan {
         conf: Option<&Path>,
     ) -> Result<Self, Failure> {
         if status.is_standalone() || !status.is_serving() {
-            let text = "there is no plan for this ensemble now: `roo migrate check` says why";
+            let text = "cannot plan a migration for this ensemble: `roo migrate check` says why";
             let exit = match status.servers.iter().all(|report| report.result.is_err()) {
                 true => Exit::NoConnection,
                 false => Exit::Failed,
@@ -78,7 +78,7 @@ impl Plan {
         let mut servers = status.servers.iter();
         if let Some(unreachable) = servers.find(|report| report.result.is_err()) {
             return Err(Failure::failed(format!(
-                "server {} doesn't answer, so it isn't known what it runs: start it first",
+                "server {} is unreachable, so its version is unknown: start it first",
                 unreachable.name
             )));
         }

@@ -57,8 +57,8 @@ pub(super) fn restore(
     }
     if backup.entry(top).is_none() {
         return Err(Failure::failed(format!(
-            "{top} does not exist in the backup at this moment; --at and --before select an \
-             earlier one, and roo log show says when it was deleted"
+            "{top} does not exist in the backup at this point in time; --at and --before select \
+             an earlier one, and roo log show says when it was deleted"
         )));
     }
     connect.run(async |client| plan_and_apply(client, backup, top, arguments, json).await)
@@ -143,7 +143,7 @@ fn print_plan(plan: &Plan, is_dry_run: bool) -> Result<(), Failure> {
     }
     if plan.skipped_ephemerals > 0 {
         terminal::print(format_args!(
-            "skip    {}, which belonged to clients of that time",
+            "skip    {}, owned by sessions at the time of the backup",
             roo_units::count(plan.skipped_ephemerals, "ephemeral node")
         ))?;
     }

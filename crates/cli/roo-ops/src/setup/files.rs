@@ -102,7 +102,7 @@ impl HostArguments {
         {
             let key = line.split('=').next().unwrap_or_default();
             terminal::print_stderr(format_args!(
-                "roo: options only count the first time: to set {key}, edit {}",
+                "roo: options only apply to the first run: to set {key}, edit {}",
                 self.dir().path(CONFIG).display()
             ));
         }

@@ -43,7 +43,7 @@ enum Command {
     List(ConnectArguments),
     /// Revoke a token. Hosts that have joined with it stay.
     Revoke {
-        /// The number at the beginning of the token
+        /// Token ID: the number that the token starts with
         id: u32,
         #[command(flatten)]
         connect: ConnectArguments,

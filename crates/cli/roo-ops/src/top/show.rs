@@ -292,7 +292,7 @@ mod tests {
             leader,
             row("2", Ok(probed(Role::Follower, 0x2_0000_0003))),
             row("3", Ok(probed(Role::Looking, 0x1_0000_0003))),
-            row("4", Err("no answer within 2 s")),
+            row("4", Err("timed out after 2s")),
         ]
     }
 
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(
             lines[7..],
             [
-                "! server 4 doesn't answer at h4:2181: no answer within 2 s",
+                "! server 4 is unreachable at h4:2181 (timed out after 2s)",
                 "! server 3 has no leader",
                 "! a note"
             ]

@@ -23,10 +23,10 @@ const REVOKE: &[u8] = b"__REVOKE__";
 pub struct ElectArguments {
     #[command(flatten)]
     pub(super) contender: ContenderArguments,
-    /// Take part again after CMD has ended or the leadership was lost
+    /// Rejoin the election after CMD has ended or the leadership was lost
     #[arg(long, conflicts_with_all = ["timeout", "list"])]
     again: bool,
-    /// How long to wait before taking part again
+    /// How long to wait before rejoining the election
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_duration)]
     pause: Duration,
     /// Ask the current leader to resign, instead of taking part

@@ -114,9 +114,9 @@ pub(super) async fn never_revoked() {
 fn describe(lost: &Lost) -> String {
     match lost {
         Lost::Session => "the session was lost".to_owned(),
-        Lost::Deleted => "another client deleted the node that represents it".to_owned(),
+        Lost::Deleted => "another client deleted its ephemeral node".to_owned(),
         Lost::Closed => "the client was closed".to_owned(),
-        Lost::Unknown(error) => format!("cannot find out whether it is still held: {error}"),
+        Lost::Unknown(error) => format!("cannot check whether it is still held: {error}"),
         other => format!("it was lost: {other:?}"),
     }
 }

@@ -130,8 +130,8 @@ fn write_set(dir: &Path, name: &str, files: &Files, mode: Option<u32>) -> Result
     for (relative, data) in files {
         if path.join(relative).exists() {
             return Err(Failure::failed(format!(
-                "cannot write {relative}: this file system takes it for another node's name; use one \
-                 that distinguishes upper and lower case"
+                "cannot write {relative}: its name collides with another node's; use a \
+                 case-sensitive file system"
             )));
         }
         local::write(&set, relative, data, mode)?;
@@ -212,7 +212,10 @@ mod tests {
         // These are the same on every file system, as `a` and `A` are on a Mac.
         let same = files(&[("d/./a", "1"), ("d/a", "2")]);
         let message = publish(dir.path(), &same, None).unwrap_err().text;
-        assert!(message.contains("another node's name"), "{message}");
+        assert!(
+            message.contains("its name collides with another node's"),
+            "{message}"
+        );
     }
 
     #[test]

@@ -46,8 +46,8 @@ pub(super) async fn reconfig(
     let failure = operation_failure(error, "");
     let why = match error.kind() {
         ErrorKind::NoAuth => format!(
-            "this session must not write {CONFIG}; give an administrator's credentials with --auth \
-             (in the shell, addauth)"
+            "this session has no permission to write {CONFIG}; give an administrator's \
+             credentials with --auth (in the shell, addauth)"
         ),
         ErrorKind::Unimplemented => {
             "the server is standalone, or too old for reconfiguration".to_owned()
@@ -114,7 +114,7 @@ mod tests {
         };
         let cases = [
             (change("", "2"), None, "at least 2 participants must remain"),
-            (change("", "x"), None, "\"x\" is not the ID of a server"),
+            (change("", "x"), None, "\"x\" is not a valid server ID"),
             (
                 change("server.3=c:1:2", ""),
                 None,

@@ -35,7 +35,8 @@ impl Client {
         let (call_info, server_path) = self.prepare_call("create_if_missing", path)?;
         let (data, options) = (data.as_ref(), options.into());
         if options.kind.is_sequential() {
-            let kind = ErrorKind::BadArguments("a sequential node is always a new one".into());
+            let kind =
+                ErrorKind::BadArguments("this operation doesn't support sequential nodes".into());
             return Err(self.call_error(call_info, kind));
         }
         self.ensure_server_path(call_info, &server_path, data, &options)

@@ -32,7 +32,8 @@ pub async fn four_letter_word(server: &str, word: &str, options: &Options) -> Re
     let dialer = Dialer::new(options, None);
     let query = async {
         let endpoints = resolve::resolve_host(host, options.connect_timeout).await;
-        let mut last_error = DialError::Failed("the name has no address".into());
+        let mut last_error =
+            DialError::Failed("the host name doesn't resolve to an address".into());
         for resolved in endpoints.map_err(DialError::Failed)? {
             let (address, name) = (resolved.endpoint.address, resolved.name);
             match dialer

@@ -36,7 +36,7 @@ impl Exchange {
             Mechanism::Kerberos(kerberos) => {
                 let now = now();
                 let ticket = ticket(kerberos, host, now);
-                let ticket = ticket.map_err(|why| format!("no Kerberos login: {why}"))?;
+                let ticket = ticket.map_err(|why| format!("Kerberos login failed: {why}"))?;
                 ClientExchange::gssapi(ticket, now, random)
             }
         }))
@@ -55,14 +55,14 @@ impl Exchange {
             }) => send(token, true),
             Ok(Step::Done { token: None, .. }) => LoginStep::Done,
             Err(error @ SaslError::UnprovenServer) => LoginStep::Failed(error.to_string()),
-            Err(error) => LoginStep::Failed(format!("the server's answer is unusable: {error}")),
+            Err(error) => LoginStep::Failed(format!("invalid response from the server: {error}")),
         }
     }
 }
 
 fn random() -> Result<Random, String> {
     let mut random = Random::default();
-    getrandom::fill(&mut random).map_err(|error| format!("no random numbers: {error}"))?;
+    getrandom::fill(&mut random).map_err(|error| format!("cannot get random numbers: {error}"))?;
     Ok(random)
 }
 
@@ -76,7 +76,7 @@ fn now() -> Duration {
 fn ticket(kerberos: &Kerberos, host: &str, now: Duration) -> Result<Credential, String> {
     if kerberos.server.contains(HOST_PLACEHOLDER) && host.parse::<IpAddr>().is_ok() {
         return Err(format!(
-            "servers have no principal for an address; connect to {host} by its name"
+            "Kerberos requires a host name, not an IP address; connect to {host} by its name"
         ));
     }
     let principal = |text: &str| {

@@ -84,7 +84,7 @@ pub(super) async fn resolve_host(
             found.map(Endpoint::from),
         )),
         Ok(Err(error)) => Err(format!("{host}: {error}")),
-        Err(_) => Err(format!("{host}: resolving the name timed out")),
+        Err(_) => Err(format!("{host}: the DNS lookup timed out")),
     }
 }
 

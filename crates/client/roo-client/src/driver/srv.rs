@@ -25,7 +25,7 @@ pub(super) async fn resolve_service(name: &str, lookup: Lookup) -> Result<Resolu
     let records = match timeout(lookup.wait, resolver.srv_lookup(name)).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(error)) => return Err(describe_error(&error)),
-        Err(_) => return Err("no name server answers".into()),
+        Err(_) => return Err("no response from any DNS server".into()),
     };
     let mut targets = Vec::new();
     for record in records.answers() {
@@ -66,7 +66,7 @@ async fn resolve_target(
         }
         Ok(Err(error)) if error.is_no_records_found() => Err(format!("{name}: has no address")),
         Ok(Err(error)) => Err(format!("{name}: {}", describe_error(&error))),
-        Err(_) => Err(format!("{name}: no name server answers")),
+        Err(_) => Err(format!("{name}: no response from any DNS server")),
     }
 }
 
@@ -98,7 +98,7 @@ fn describe_error(error: &NetError) -> String {
     } else if error.is_no_records_found() {
         "the name has no such records".into()
     } else if matches!(error, NetError::Timeout) {
-        "no name server answers".into()
+        "no response from any DNS server".into()
     } else {
         error.to_string().replace('\n', " ")
     }

@@ -19,7 +19,7 @@ pub(super) async fn handshake(
 ) -> Result<TlsStream<TcpStream>, DialError> {
     let server = ServerName::try_from(name.to_owned());
     let server = server
-        .map_err(|_| DialError::Rejected(format!("{name:?} can't be a name in a certificate")))?;
+        .map_err(|_| DialError::Rejected(format!("{name:?} isn't a valid TLS server name")))?;
     let connected = TlsConnector::from(tls.config())
         .connect(server, stream)
         .await;

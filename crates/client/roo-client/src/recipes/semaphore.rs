@@ -302,7 +302,7 @@ async fn await_watches(watch: OneWatch, other: Option<OneWatch>, path: &str) -> 
 /// A held lease. Dropping it returns the lease in the background; [`Lease::give_back`] waits until
 /// it is returned.
 #[derive(Debug)]
-#[must_use = "dropping a lease gives it back"]
+#[must_use = "dropping a lease releases it"]
 pub struct Lease {
     ticket: Ticket,
     semaphore: Semaphore,

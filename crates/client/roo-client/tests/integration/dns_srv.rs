@@ -186,8 +186,8 @@ async fn a_target_without_an_address_does_not_affect_the_others() {
 #[tokio::test]
 async fn errors_of_the_name_server_are_reported() {
     let cases = [
-        (DnsReply::Silence, "no name server answers"),
-        (DnsReply::Garbage, "no name server answers"),
+        (DnsReply::Silence, "no response from any DNS server"),
+        (DnsReply::Garbage, "no response from any DNS server"),
         (DnsReply::Code(NO_SUCH_NAME), "there is no such name"),
         (DnsReply::Code(NO_ERROR), "the name has no such records"),
         (

@@ -124,8 +124,7 @@ mod tests {
         let expected = "servers 1, 2 and 3: the log disk has 0 % free (5.0 MiB)";
         assert_eq!(problems(servers), [[expected]]);
         let servers = vec![report("2", Ok(full(2))), report("3", Ok(full(3)))];
-        let expected =
-            "each of servers 2 and 3 stays out of the ensemble, because its disk is full";
+        let expected = "each of servers 2 and 3 can't join the ensemble, because its disk is full";
         assert_eq!(problems(servers), [[expected]]);
     }
 

@@ -368,7 +368,7 @@ fn exposure(server: &Server<'_>) -> Option<Finding> {
     );
     (!open.is_empty()).then(|| {
         warning(
-            format!("server {name}: open to strangers: {open}"),
+            format!("server {name}: open to unauthorized access: {open}"),
             "only ACLs and firewalls protect the data",
             "change these settings, or create a secure ensemble with `roo init`",
         )

@@ -116,7 +116,7 @@ pub(super) fn report(name: &str, result: Result<ServerStatus, &str>) -> ServerRe
 
 /// A server whose port is closed.
 pub(super) fn stopped(name: &str) -> ServerReport {
-    let result = Err(ProbeErrorKind::Stopped.error("not reachable: connection refused"));
+    let result = Err(ProbeErrorKind::Stopped.error("connection refused"));
     ServerReport {
         result,
         ..report(name, Err(""))

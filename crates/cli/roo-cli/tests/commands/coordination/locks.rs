@@ -182,7 +182,7 @@ fn programs_that_lose_their_lock_get_the_chosen_signal() {
     assert_eq!(holder.line(), "held");
     fixture.ok(&["deleteall", "/locks/a"]);
     let output = holder.ended();
-    output.refused(4, "another client deleted the node");
+    output.refused(4, "another client deleted its ephemeral node");
     assert_eq!(output.out, "told");
 }
 

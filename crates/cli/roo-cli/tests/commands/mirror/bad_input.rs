@@ -114,7 +114,11 @@ fn links_do_not_publish_other_directories() {
     fixture.ok(&["export", "/a", "one/"]);
     fixture.ok(&["export", "/a", "two/"]);
     symlink("../two", fixture.path().join("one/link")).unwrap();
-    fixture.fails(&["import", "one/", "/b"], 1, "exports contain no links");
+    fixture.fails(
+        &["import", "one/", "/b"],
+        1,
+        "symbolic links aren't allowed in an export",
+    );
 }
 
 #[test]

@@ -193,7 +193,7 @@ fn a_clone_saves_nothing_in_the_backup_of_production() {
     await_true("the clone says why it saves nothing", || {
         clone[0]
             .output()
-            .contains("set backup.url to another place")
+            .contains("set backup.url to another location")
     });
     assert!(contents(&backup) == before);
 }

@@ -46,7 +46,7 @@ fn a_container_needs_only_variables_and_answers_to_the_names_of_apaches_scripts(
     Output::of(&mut command).assert_out("[zookeeper]");
     assert_eq!(server.stop().code, Some(0));
     let output = status();
-    output.assert_code(1).assert_err("not reachable");
+    output.assert_code(1).assert_err("Connection refused");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn the_health_check_needs_no_leader_and_no_port_without_tls() {
     assert!(output.out.contains("Client SSL: true"), "{output:?}");
     drop(server);
     let output = Output::of(&mut command(&["--alive"]));
-    output.assert_code(1).assert_err("not reachable");
+    output.assert_code(1).assert_err("Connection refused");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn the_health_check_waits_as_long_as_apaches_script() {
     let mut command = container(dir.path(), port);
     command.env("ROO_CLIENT_PORT", port.to_string());
     let output = Output::of(command.args(["server", "--container", "--alive"]));
-    output.assert_code(1).assert_err("no answer within 5s");
+    output.assert_code(1).assert_err("timed out after 5s");
 }
 
 #[test]

@@ -132,7 +132,8 @@ fn the_leader_names_an_observer_whose_epochs_are_too_high_and_lets_it_recover() 
     ensemble[2].restart().unwrap();
     ensemble[2].await_mode("observer").unwrap();
 
-    let warning = "closed the link to server 3: it has accepted a later epoch than this leader's";
+    let warning =
+        "closed the connection to server 3: it has accepted a later epoch than this leader's";
     let logs = || ensemble[0].output() + &ensemble[1].output();
     await_true(warning, || logs().contains(warning));
     assert!(

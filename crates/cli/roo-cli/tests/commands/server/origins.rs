@@ -63,7 +63,7 @@ fn a_server_with_its_own_data_does_not_adopt_that_of_an_ensemble() {
     let ended = Server::of(&one).ended();
     ended.assert_code(3);
     for words in [
-        "another history",
+        "a different history",
         "roo recover zoo.cfg --rejoin",
         "start this one first",
     ] {

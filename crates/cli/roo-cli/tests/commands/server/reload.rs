@@ -23,7 +23,7 @@ fn a_server_takes_over_new_limits_and_names_what_needs_a_restart() {
     let lines = "maxClientCnxns=10\nsnapCount=5000\n4lw.commands.whitelist=ruok\n";
     configure(dir.path(), lines);
     signal(server.id(), "HUP");
-    server.await_log("without effect until the server restarts");
+    server.await_log("changed settings require a restart");
     await_true("the new limit applies", || {
         accepts_two_clients(server.address)
     });
@@ -35,7 +35,7 @@ fn a_server_takes_over_new_limits_and_names_what_needs_a_restart() {
     ended.assert_code(0);
     for line in [
         "new values for 4lw.commands.whitelist, maxClientCnxns",
-        "without effect until the server restarts: snapCount",
+        "changed settings require a restart: snapCount",
     ] {
         assert!(ended.err.contains(line), "{line}: {ended:?}");
     }
@@ -55,5 +55,5 @@ fn lines_that_the_server_has_moved_itself_need_no_restart() {
     signal(server.id(), "HUP");
     server.await_log("received SIGHUP: no setting");
     let ended = server.stop();
-    assert!(!ended.err.contains("without effect"), "{ended:?}");
+    assert!(!ended.err.contains("require a restart"), "{ended:?}");
 }

@@ -150,7 +150,7 @@ fn a_port_without_an_address_is_open_to_everybody_and_causes_a_warning() {
         assert_eq!(server.address.ip().is_unspecified(), is_open, "{line}");
         let log = server.stop().err;
         for part in [
-            "open to strangers: clientPort",
+            "open to unauthorized access: clientPort",
             "set clientPortAddress=127.0.0.1",
         ] {
             assert_eq!(log.contains(part), is_open, "{line}: {log}");

@@ -61,11 +61,12 @@ fn names_without_servers_are_reported() {
         Output::of(command.args(words).env("ROO_NAME_SERVER", name_server))
     };
     concurrently([&["ls", "/"] as &[&str], &["top", "--once"]], |words| {
-        let line = "SRV records of _zk._tcp.test: no name server answers";
+        let line = "SRV records of _zk._tcp.test: no response from any DNS server";
         run(&silent, words).refused(3, line);
         run("localhost", words).refused(2, "write IP:PORT");
     });
-    run(&silent, &["top", "--once", "--only-given"]).refused(2, "dns-srv:// names none");
+    run(&silent, &["top", "--once", "--only-given"])
+        .refused(2, "requires HOST:PORT addresses, not dns-srv://");
     roo_at("dns-srv://a,b", &["ls", "/"]).refused(2, "invalid connect string");
 }
 
@@ -143,12 +144,12 @@ fn refusals_say_what_is_wrong_and_give_advice() {
         ),
         (
             &["delete", "/zookeeper"],
-            "roo: cannot delete /zookeeper: every server needs this node",
+            "roo: cannot delete /zookeeper: this node is reserved for the server",
         ),
         (&["deleteall", "/"], "0 of 5 nodes were deleted"),
         (
             &["mv", "/zookeeper", "/moved"],
-            "roo: cannot delete /zookeeper: every server needs this node",
+            "roo: cannot delete /zookeeper: this node is reserved for the server",
         ),
         (
             &["cp", "/hello", "/no/such"],

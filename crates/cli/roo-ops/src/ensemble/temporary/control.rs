@@ -87,7 +87,12 @@ impl TryFrom<Value> for Session {
         let text = value.as_str().filter(|text| text.starts_with("0x"));
         let id = value.as_i64().or(unsigned);
         let id = id.or_else(|| hexadecimal::parse(text?));
-        let invalid = || format!("{value} isn't a session: expected an integer, or text with 0x");
+        let invalid = || {
+            format!(
+                "{value} isn't a valid session ID: expected an integer, or a \
+                                  hexadecimal string starting with 0x"
+            )
+        };
         id.map(|id| Self(SessionId(id))).ok_or_else(invalid)
     }
 }
@@ -306,7 +311,10 @@ async fn close_at(server: SocketAddr, session: SessionId, password: &[u8]) -> Re
     stream.write_all(&out).await?;
     let (reply, _) = read_head(&mut stream).await?;
     let (header, _) = ReplyHeader::split(&reply[LENGTH_SIZE..]).context("a short reply")?;
-    ensure!(header.err == ErrorCode::OK, "the server has refused");
+    ensure!(
+        header.err == ErrorCode::OK,
+        "the server rejected the request"
+    );
     Ok(Some(header.zxid))
 }
 

@@ -349,7 +349,7 @@ impl Servers {
                 let code = status.code().and_then(|code| u8::try_from(code).ok());
                 let exit = code.filter(|code| *code != 0);
                 let id = server.id;
-                let text = format!("server {id} has ended ({status}); its log is on stderr");
+                let text = format!("server {id} has exited ({status}); its log is on stderr");
                 bail!(Failure::new(exit.map_or(Exit::Failed, Exit::Code), text));
             }
             running.push(server.id);

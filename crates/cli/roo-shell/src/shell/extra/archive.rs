@@ -183,7 +183,8 @@ pub(super) fn read_folder(folder: &Path) -> Result<Vec<ArchivedNode>> {
             Failure::failed(escape(&text))
         };
         if file.is_symlink() || (!path.is_empty() && folder.is_symlink()) {
-            let why = "exports contain no links, and this one could publish another export";
+            let why =
+                "symbolic links aren't allowed in an export, because they could expose other data";
             return Err(import_error(why.to_owned()));
         }
         let text = fs::read_to_string(&file).map_err(|error| import_error(error.to_string()))?;

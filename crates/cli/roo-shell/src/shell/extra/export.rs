@@ -105,7 +105,7 @@ impl ExportSummary {
         } = *self;
         if changed > 0 {
             shell.out.note(format!(
-                "warning: {} changed during the export, so it does not show a single moment",
+                "warning: {} changed during the export, so it is not a consistent snapshot",
                 roo_units::count(changed, "node")
             ));
         }
@@ -151,8 +151,8 @@ fn write_new(file: &Path, text: &str) -> Result<()> {
     let written = File::create_new(file).and_then(|mut out| out.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::failed(format!(
-            "cannot write {}: this file system takes it for the file of another node, such as one \
-             whose name differs only in case; export to a single file instead",
+            "cannot write {}: on this file system, it collides with the file of another node, \
+             such as one whose name differs only in case; export to a single file instead",
             file.display()
         )),
         _ => file_write_failure(file, &error),

@@ -36,14 +36,14 @@ pub struct WatchArguments {
     /// First print all nodes as they are at one zxid, then every later change exactly once
     #[arg(long, conflicts_with_all = ["node", "since"])]
     list: bool,
-    /// Print every change after this position exactly once, also those in the past
+    /// Print every change after this position exactly once, including past changes
     #[arg(long, value_name = "POSITION", value_parser = parse_position, conflicts_with = "node")]
     since: Option<Position>,
 }
 
 fn parse_position(text: &str) -> Result<Position, &'static str> {
     Position::parse(text)
-        .ok_or("write a position as roo prints it, such as 0x100000002-5c1e07a49be2d310")
+        .ok_or("expected a position printed by roo, such as 0x100000002-5c1e07a49be2d310")
 }
 
 /// One line of output.
@@ -186,8 +186,8 @@ fn feed_failed(error: &Error, position: Option<Position>) -> Failure {
              ZooKeeper, or changeHistoryBytes is 0",
         ),
         (ErrorKind::HistoryGone, Some(position)) => Failure::failed(format!(
-            "the position {position} is gone: it's older than the server's history, or a restore \
-             has undone it; start again with --list"
+            "the position {position} is no longer available: it's older than the server's \
+             history, or a restore has undone it; start again with --list"
         )),
         (_, Some(position)) if error.session_lost() => Failure::new(
             Exit::Lost,

@@ -38,8 +38,8 @@ pub(super) fn unreachable(view: &View<'_>) -> Vec<Finding> {
         };
         let name = &report.name;
         let problem = match name == address {
-            true => format!("server {name} doesn't answer: {why}"),
-            false => format!("server {name} doesn't answer at {address}: {why}"),
+            true => format!("server {name} is unreachable ({why})"),
+            false => format!("server {name} is unreachable at {address} ({why})"),
         };
         let finding = if was_removed(view.ensemble, report) {
             removed_note(name)
@@ -105,7 +105,7 @@ pub(super) fn disk_full(
     }
     status.is_disk_full.then(|| {
         error(
-            format!("server {name} stays out of the ensemble, because its disk is full"),
+            format!("server {name} can't join the ensemble, because its disk is full"),
             LESS_REDUNDANCY,
             "free up disk space; the server then rejoins automatically",
         )

@@ -253,8 +253,7 @@ fn a_server_that_is_down_is_one_problem() {
         let mut down = stopped(name);
         down.address = Some("h:3".into());
         let findings = status(vec![report("1", Ok(other.clone())), down]).findings;
-        let expected =
-            format!("server {name} doesn't answer{at}: not reachable: connection refused");
+        let expected = format!("server {name} is unreachable{at} (connection refused)");
         assert_eq!((findings.len(), &findings[0].problem), (1, &expected));
         assert_eq!(findings[0].server.as_deref(), Some(name));
     }
@@ -265,8 +264,8 @@ fn a_server_with_a_full_disk_is_the_problem() {
     let servers = [("1", looking(1, &[2, 3])), ("2", full(2)), ("3", full(3))];
     let findings = status(servers.map(|(name, it)| report(name, Ok(it))).into()).findings;
     let expected = [
-        "server 2 stays out of the ensemble, because its disk is full",
-        "server 3 stays out of the ensemble, because its disk is full",
+        "server 2 can't join the ensemble, because its disk is full",
+        "server 3 can't join the ensemble, because its disk is full",
         "server 1 has had no leader for 61s; it cannot reach servers 2 and 3",
     ];
     assert_eq!(

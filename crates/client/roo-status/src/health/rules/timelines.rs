@@ -11,7 +11,10 @@ use crate::status::{Peer, Product, Role};
 pub(super) fn rival_leader(server: &Server<'_>) -> Option<Finding> {
     let id = server.status.ensemble.as_ref()?.rival_leaders.first()?;
     Some(error(
-        format!("server {} leads, but so does server {id}", server.name),
+        format!(
+            "server {} is the leader, but so is server {id}",
+            server.name
+        ),
         "each side accepts writes that the other doesn't see",
         "stop the servers of one side, list the current servers in their zoo.cfg, and run `roo recover zoo.cfg --rejoin` on each",
     ))
@@ -24,7 +27,7 @@ pub(super) fn other_history(server: &Server<'_>, peer: &Peer) -> Option<Finding>
     learners.iter().all(|it| it.id != id).then(|| {
         error(
             format!(
-                "server {} leads with data that began independently of the data on server {id}",
+                "server {} is the leader, but its history is unrelated to that of server {id}",
                 server.name
             ),
             "clients don't see the writes that the other server has",
@@ -48,7 +51,7 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
         let (epoch, after) = (timeline.epoch, timeline.after?);
         Some(note(
             format!("epoch {epoch} began a new timeline after zxid {after}, because {cause}"),
-            "any later writes of the previous timeline were given up",
+            "any later writes of the previous timeline were discarded",
             "if a server returns with such writes, `roo log lost` lists them",
         ))
     }))
