@@ -370,7 +370,7 @@ fn garbage(fixture: &mut Fixture) -> Result<()> {
         let _ = stream.write_all(text);
         let _ = stream.read_to_end(&mut Vec::new());
     }
-    fixture.await_log(1, &["does not speak the protocol of RooKeeper servers"])
+    fixture.await_log(1, &["does not speak RooKeeper's peer protocol"])
 }
 
 /// A member with invalid epoch files says so, and recovers.

@@ -55,7 +55,7 @@ fn replace_all(cluster: &mut Cluster, kind: Kind) -> Result<()> {
 
 fn replace_one(cluster: &mut Cluster) -> Result<()> {
     cluster[0].replace(Kind::Roo)?;
-    let advice = ["of the protocol between servers", "upgrade it"];
+    let advice = ["of the peer protocol", "upgrade it"];
     cluster[0].server()?.await_line(&advice)?;
     Ok(())
 }

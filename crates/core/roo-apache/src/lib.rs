@@ -63,7 +63,7 @@ pub trait Translator: Send {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TranslationError {
     /// The other server sent bytes that aren't a valid packet.
-    #[error("bytes that aren't a valid packet: {0}")]
+    #[error("an invalid packet: {0}")]
     Invalid(#[from] DecodeError),
     /// The other server sent a packet that its role doesn't allow.
     #[error("an unexpected packet ({0})")]

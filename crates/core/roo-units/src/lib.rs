@@ -48,7 +48,7 @@ pub fn parse_scaled(text: &str, units: &[(&str, u64)], default: Option<u64>) -> 
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let ms = parse_scaled(text, &TIME_UNITS, Some(1)).and_then(|ms| ms.try_into().ok());
     ms.map(Duration::from_millis).ok_or_else(|| {
-        format!("{text:?} is not a valid duration; write for example 500ms, 10s, 2m, 1h or 7d")
+        format!("{text:?} is not a valid duration; use a value such as 500ms, 10s, 2m, 1h or 7d")
     })
 }
 
@@ -58,7 +58,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// A message with examples.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     let bytes = parse_scaled(text, &SIZE_UNITS, Some(1)).and_then(|bytes| bytes.try_into().ok());
-    bytes.ok_or_else(|| format!("{text:?} is not a valid size; write for example 512, 10K or 1M"))
+    bytes.ok_or_else(|| format!("{text:?} is not a valid size; use a value such as 512, 10K or 1M"))
 }
 
 /// A duration, rounded down: `500ms`, `1.5s`, `90s` or `2m`. It has no space, so that scripts can

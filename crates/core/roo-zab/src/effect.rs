@@ -111,9 +111,9 @@ impl CloseReason {
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotLeading => "this server doesn't lead",
+            Self::NotLeading => "this server isn't the leader",
             Self::RoleChanged => "this server's role has changed",
-            Self::Silent => "it was silent for too long",
+            Self::Silent => "it stopped responding",
             Self::SlowAck => "it didn't acknowledge a write in time",
             Self::UnexpectedPacket => "it sent an unexpected message",
             Self::LearnerAhead => "it has newer data than this leader",
@@ -123,10 +123,10 @@ impl fmt::Display for CloseReason {
             Self::Gap => "a write is missing",
             Self::NeedsSnapshot => "this server needs a snapshot",
             Self::LostCommits => "it lacks writes that may have been acknowledged",
-            Self::Replaced => "it has opened a new one",
+            Self::Replaced => "it has reconnected",
             Self::StillConnected => "it is already connected",
             Self::TooManyRequests => "it sent too many requests at once",
-            Self::Reconfigured => "the leader or a role changes",
+            Self::Reconfigured => "leadership was transferred, or the membership changed",
         })
     }
 }

@@ -55,7 +55,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const INVALID: &str =
-            "this isn't a whole join token; `roo token create` on a member prints one";
+            "the join token is incomplete or malformed; `roo token create` on a member prints one";
         let (head, servers) = text.trim().split_once('@').ok_or(INVALID)?;
         let ["roo", id, secret, ca_hash] = Vec::from_iter(head.split('.'))[..] else {
             return Err(INVALID);
@@ -162,7 +162,7 @@ impl Registry {
             return Ok(*id);
         }
         if earlier.is_some() || entry.granted.len() >= entry.uses {
-            return Err("the token is used up");
+            return Err("the token has no uses left");
         }
         // `roo init` has taken the first id.
         let mut ids =

@@ -97,7 +97,7 @@ pub enum AcceptError {
         is_ahead: bool,
     },
     /// The authenticator has been used before.
-    #[error("a login of {0} was repeated")]
+    #[error("replay detected in a login of {0}")]
     Replay(Principal),
 }
 
@@ -160,7 +160,9 @@ impl Acceptor {
         let is_same_client = authenticator.cname.components == ticket.cname.components
             && authenticator.crealm == ticket.crealm;
         if !is_same_client {
-            return Err(AcceptError::Malformed("the ticket is another client's"));
+            return Err(AcceptError::Malformed(
+                "the ticket belongs to another client",
+            ));
         }
         let flags = gss_flags(authenticator.cksum.as_ref())?;
         let time = self.check_time(&authenticator, &client, now)?;

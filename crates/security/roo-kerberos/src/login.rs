@@ -47,7 +47,7 @@ pub enum LoginError {
     #[error("the KDC used another key: the client's keytab may be outdated")]
     WrongKey,
     /// There were too many referrals, probably because they form a loop.
-    #[error("too many realms on the way to {0}")]
+    #[error("too many cross-realm referrals for {0}")]
     TooManyRealms(Principal),
 }
 

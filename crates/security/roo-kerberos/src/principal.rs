@@ -21,7 +21,7 @@ pub struct Principal {
 
 /// A text or message doesn't contain a valid name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("not the name of a Kerberos principal")]
+#[error("not a valid Kerberos principal")]
 pub struct InvalidPrincipal;
 
 impl Principal {

@@ -268,7 +268,10 @@ fn send_to_kdc(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         Some(("tcp", kdc)) => (kdc, true),
         _ => (kdc, false),
     };
-    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error = io::Error::new(
+        io::ErrorKind::NotFound,
+        "the host name doesn't resolve to an address",
+    );
     for address in addresses(kdc)? {
         // Prefer TCP, which can carry large replies. Some old KDCs only listen on UDP.
         last_error = match send_tcp(address, request) {

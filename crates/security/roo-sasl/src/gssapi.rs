@@ -74,7 +74,9 @@ impl ServerLogin {
         // The chosen layer is followed by a maximum message size and an authorization id. Like
         // Apache ZooKeeper, ignore that id: the identity comes from the ticket.
         if choice.len() < OFFER.len() || choice.first() != Some(&NO_SECURITY_LAYER) {
-            return Err(SaslError::Malformed("the client wants to protect its data"));
+            return Err(SaslError::Malformed(
+                "the client requires a SASL security layer, which isn't supported",
+            ));
         }
         let step = Step::Done {
             token: None,
@@ -117,7 +119,9 @@ impl ClientLogin {
                     .first()
                     .is_none_or(|layers| layers & NO_SECURITY_LAYER == 0)
                 {
-                    return Err(SaslError::Malformed("the server wants to protect the data"));
+                    return Err(SaslError::Malformed(
+                        "the server requires a SASL security layer, which isn't supported",
+                    ));
                 }
                 let choice = [&[NO_SECURITY_LAYER, 0, 0, 0], name.as_bytes()].concat();
                 let step = Step::Done {

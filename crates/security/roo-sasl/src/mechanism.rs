@@ -41,7 +41,7 @@ pub enum SaslError {
     #[error("{0} isn't configured")]
     Unavailable(Mechanism),
     /// The operating system returned no random numbers.
-    #[error("the system has no random numbers")]
+    #[error("cannot get random numbers")]
     NoRandomNumbers,
     /// A client's Kerberos ticket isn't valid.
     #[error(transparent)]
@@ -53,7 +53,7 @@ pub enum SaslError {
     #[error(transparent)]
     Signature(#[from] UnwrapError),
     /// The exchange has already succeeded or failed.
-    #[error("the exchange is over")]
+    #[error("the SASL exchange has already ended")]
     Over,
 }
 

@@ -78,7 +78,7 @@ fn build_certified_key(
     let leaf = candidates
         .iter()
         .find(|(_, parsed)| parsed.public_key().raw == public.as_ref())
-        .ok_or("none of its certificates belongs to its private key")?;
+        .ok_or("none of its certificates matches its private key")?;
     let mut chain = vec![leaf];
     // Leave out the self-signed root: a peer that trusts it already has it.
     while let Some((_, last)) = chain.last()

@@ -134,7 +134,7 @@ impl Authority {
             != *key.public_key_raw()
         {
             return Err(PkiError(
-                "the key doesn't belong to the CA's certificate".into(),
+                "the key doesn't match the CA's certificate".into(),
             ));
         }
         Ok(Self {

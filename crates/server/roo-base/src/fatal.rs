@@ -41,14 +41,16 @@ pub fn fatal_with(code: i32, reason: &str) -> ! {
 }
 
 /// The end of the last log line before [`restart_process`].
-pub const RESTARTING: &str = "the server starts again";
+pub const RESTARTING: &str = "the server is restarting";
 
 /// Restarts the program in the same process, so that a supervisor doesn't notice.
 pub fn restart_process(why: &str) -> ! {
     tracing::warn!("{why}: {RESTARTING}");
     flush_log();
     let error = roo_os::process::restart(&[]);
-    fatal(&format!("cannot start again: {error}; start the server"))
+    fatal(&format!(
+        "cannot restart: {error}; start the server manually"
+    ))
 }
 
 /// Logs the reason and ends the process, with the exit code for a problem with the data directory.

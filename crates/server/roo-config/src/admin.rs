@@ -126,7 +126,7 @@ fn origins(text: &str, _: Vec<String>) -> Result<Vec<String>, String> {
         !host.is_empty() && !host.contains(['/', '*', '?', '#', '@'])
     };
     let are_valid = origins.iter().all(is_origin);
-    let expected = "web sites such as https://app.example.com, without a path or *";
+    let expected = "origins such as https://app.example.com, without a path or *";
     are_valid.then_some(origins).ok_or_else(|| expected.into())
 }
 

@@ -41,7 +41,7 @@ pub enum KeyError {
         source: io::Error,
     },
     /// The command failed.
-    #[error("the command for the encryption keys {0}")]
+    #[error("the encryption key command {0}")]
     Command(String),
     /// The text contains no valid keys.
     #[error("cannot use the encryption keys from {origin}: {what}")]
@@ -167,7 +167,7 @@ fn run_command(command: &str, timeout: Duration) -> Result<Vec<u8>, String> {
         // If this fails, the command has ended.
         let _ = child.kill();
         let _ = child.wait();
-        return Err(format!("hasn't ended after {} s", timeout.as_secs()));
+        return Err(format!("timed out after {} s", timeout.as_secs()));
     };
     let status = child.wait().map_err(failed)?;
     if !status.success() {
@@ -215,7 +215,7 @@ mod tests {
     fn a_command_that_hangs_is_ended() {
         for command in ["exec sleep 1000", "exec sleep 1000 >&-"] {
             let error = run_command(command, Duration::from_millis(50)).unwrap_err();
-            assert!(error.contains("hasn't ended"), "{command}: {error}");
+            assert!(error.contains("timed out after"), "{command}: {error}");
         }
     }
 }

@@ -67,7 +67,8 @@ impl ServerConfig {
             ),
             (
                 has_open_peer_port,
-                "the peer port, which gives all data, needs no certificate (set sslQuorum=true without portUnification)",
+                "the peer port, which exposes all data, needs no certificate (set sslQuorum=true \
+                 without portUnification)",
             ),
             (
                 !is_strict && is_reachable(self.admin.address) && !self.admin.need_client_auth,

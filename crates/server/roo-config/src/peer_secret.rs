@@ -199,8 +199,8 @@ fn persist(disk: Arc<dyn Disk>, path: PathBuf) -> PersistProven {
         let text = proven.to_text();
         if let Err(error) = small_file::replace(disk.as_ref(), &path, text.as_bytes()) {
             tracing::error!(
-                "cannot {error}; after a restart, servers could join without the shared secret until \
-                 they have proved it again"
+                "cannot {error}; after a restart, servers could join without the shared secret \
+                 until they have authenticated with it again"
             );
         }
     })

@@ -173,7 +173,7 @@ impl Shell {
     /// Evaluates the text of the file with this name.
     pub(super) fn evaluate(&mut self, name: String, text: &str) -> EvalResult<()> {
         if self.include_depth == INCLUDES_MAX {
-            return self.fail("files that include each other so deeply");
+            return self.fail("deeply nested includes");
         }
         let outer = (std::mem::replace(&mut self.file, name), self.line);
         self.line = 1;

@@ -64,9 +64,8 @@ export default {
   "{text}; it isn't in the current configuration, so it was removed or the address is wrong":
     '{text}；它不在当前配置中，可能已被移除，或者地址有误',
   '{text}; the leader reports that it is in sync': '{text}；Leader 报告它已同步',
-  "{servers} doesn't answer at {address}: {text}": '{servers}（{address}）无响应：{text}',
-  "{servers} doesn't answer: {text}": '{servers} 无响应：{text}',
-  'not reachable: {text}': '无法连接：{text}',
+  '{servers} is unreachable at {address} ({text})': '{servers}（{address}）无法连接：{text}',
+  '{servers} is unreachable ({text})': '{servers} 无法连接：{text}',
   "clients that use this address can't connect": '使用此地址的客户端无法连接',
   'remove the address from your connection strings, or correct it': '从连接字符串中删除或更正此地址',
   'clients may not be able to reach it either': '客户端可能也无法连接它',
@@ -77,7 +76,7 @@ export default {
   '{servers} serves reads only, because its disk is full': '{servers} 的磁盘已满，只能处理读请求',
   "it can't accept writes": '它无法接受写入',
   'free up disk space; the server then accepts writes again automatically': '释放磁盘空间；之后服务器会自动恢复写入',
-  '{servers} stays out of the ensemble, because its disk is full': '{servers} 的磁盘已满，无法加入集群',
+  "{servers} can't join the ensemble, because its disk is full": '{servers} 的磁盘已满，无法加入集群',
   'free up disk space; the server then rejoins automatically': '释放磁盘空间；之后服务器会自动重新加入',
   '{text}; it cannot reach {servers}': '{text}；它无法连接{servers}',
   '{servers} has no data, so it waits for a leader or for all other voters':
@@ -174,11 +173,11 @@ export default {
   "server {id} follows without a vote, and wasn't checked for lost writes":
     '服务器 {id} 正在跟随但没有投票权，尚未检查它是否保存着丢失的写入',
   'run `roo status -s ADDRESS` with its address': '用它的地址运行 `roo status -s ADDRESS`',
-  '{servers} leads, but so does server {id}': '{servers} 是 Leader，但服务器 {id} 也是',
+  '{servers} is the leader, but so is server {id}': '{servers} 是 Leader，但服务器 {id} 也是',
   "each side accepts writes that the other doesn't see": '双方各自接受写入，彼此看不到',
   'stop the servers of one side, list the current servers in their zoo.cfg, and run `roo recover zoo.cfg --rejoin` on each':
     '停止其中一方的服务器，在其 zoo.cfg 中列出当前的服务器，然后在每台上运行 `roo recover zoo.cfg --rejoin`',
-  '{servers} leads with data that began independently of the data on server {id}':
+  '{servers} is the leader, but its history is unrelated to that of server {id}':
     '{servers} 作为 Leader 所用的数据与服务器 {id} 上的数据来源不同',
   "clients don't see the writes that the other server has": '客户端看不到另一台服务器上的写入',
   "see that server's log, and keep its data directory until you know which data is right":
@@ -189,7 +188,7 @@ export default {
   'a member ran as a standalone server': '一个成员曾作为单机服务器运行',
   'all servers were restored or moved': '所有服务器都经过了恢复或迁移',
   '`roo recover` was run': '运行了 `roo recover`',
-  'any later writes of the previous timeline were given up': '上一条时间线在此之后的写入（如有）已被放弃',
+  'any later writes of the previous timeline were discarded': '上一条时间线在此之后的写入（如有）已被放弃',
   'if a server returns with such writes, `roo log lost` lists them':
     '如果有服务器带着这些写入返回，可用 `roo log lost` 列出',
   'Apache ZooKeeper runs on {servers}, without the checks for emptied, copied and rolled-back directories, for diverged histories, and for differing data':
@@ -242,7 +241,7 @@ export default {
   'a client that can read an ephemeral node can take over the session of its owner':
     '能读取临时节点的客户端可以接管其所有者的会话',
   'unless you need to be able to roll back to Apache ZooKeeper, {text}': '如果不需要回退到 Apache ZooKeeper，请{text}',
-  'server {name}: open to strangers: {open}': '服务器 {name} 对陌生人开放：{open}',
+  'server {name}: open to unauthorized access: {open}': '服务器 {name} 存在未授权访问风险：{open}',
   'only ACLs and firewalls protect the data': '数据仅受 ACL 和防火墙保护',
   'change these settings, or create a secure ensemble with `roo init`': '修改这些设置，或用 `roo init` 创建安全的集群',
   'set secretSessionPasswords=true and restart the server': '设置 secretSessionPasswords=true 并重启服务器',
@@ -363,7 +362,7 @@ export default {
     '请以服务器 JAAS 文件中的用户或使用客户端证书登录以查看节点',
   'Invalid request: {text}': '请求无效：{text}',
   "it's too long": '请求过长',
-  "it hasn't arrived in time": '请求未能及时送达',
+  'timed out reading the body': '请求未能及时送达',
   "Internal error: see the server's log": '内部错误：请查看服务器日志',
   "This isn't the name of the node that would be deleted": '这不是要删除的节点的名称',
   'Changes are off': '尚未允许修改',

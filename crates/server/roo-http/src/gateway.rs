@@ -54,7 +54,7 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
         event_bytes: config.memory.api_queues,
         warn: Box::new(move |caller, why| {
             if log_limiter.is_due(clock.now()) {
-                tracing::warn!(client = %caller.address, "refused a client of the API: {why}");
+                tracing::warn!(client = %caller.address, "refused an API client: {why}");
             }
         }),
         max_streams: config.admin.api_max_streams,

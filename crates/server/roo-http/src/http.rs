@@ -176,7 +176,7 @@ impl HttpServer {
         };
         let thread = spawn(name, move || {
             if let Err(error) = serve(source, &acceptor, stopped) {
-                tracing::error!(%error, "the thread for HTTP has failed");
+                tracing::error!(%error, "the HTTP thread failed");
             }
         })?;
         Ok(Self {
@@ -222,7 +222,7 @@ impl Drop for HttpServer {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread of the admin server panicked");
+            tracing::error!("the admin server thread panicked");
         }
     }
 }

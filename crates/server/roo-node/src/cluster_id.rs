@@ -210,13 +210,15 @@ impl ClusterIdTracker {
             ids.leader_id = ids.leader_id.or(peer_id);
         }
         match majority_id(&ids.others, ensemble) {
-            Some(theirs) if ids.own.is_settled && theirs != ids.own.id => {
-                Err(self.other_history_error(&format!(
-                    "most servers of the ensemble have another history ({theirs:016x}, here {:016x})",
+            Some(theirs) if ids.own.is_settled && theirs != ids.own.id => Err(self
+                .other_history_error(&format!(
+                    "most servers of the ensemble have a different history ({theirs:016x}, here \
+                     {:016x})",
                     ids.own.id
-                )))
-            }
-            _ => Ok(ids.is_unrelated(peer).then_some(roo_zab::Event::UnrelatedHistory { peer })),
+                ))),
+            _ => Ok(ids
+                .is_unrelated(peer)
+                .then_some(roo_zab::Event::UnrelatedHistory { peer })),
         }
     }
 

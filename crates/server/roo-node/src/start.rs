@@ -172,8 +172,8 @@ impl Startup {
         }
         if is_fresh(&opened) && had_data && config.member.is_none() {
             tracing::warn!(
-                "{} is empty, although a server has used it: this one starts without data. With \
-                 db.autocreate=false, it refuses to",
+                "{} is empty, although a server has used it: starting without data. Set \
+                 db.autocreate=false to prevent this",
                 dir.snapshots.display()
             );
         }
@@ -424,8 +424,8 @@ impl Node {
             replica
         } else if self.config.member.is_some() {
             tracing::warn!(
-                "the disk of {logs} is full: this server stays out of its ensemble until {} MiB are \
-                 free",
+                "the disk of {logs} is full: this server can't join its ensemble until {} MiB \
+                 are free",
                 limits::FREE_BYTES_TO_RESUME >> 20
             );
             Replica::suspended(config, now)
@@ -433,7 +433,7 @@ impl Node {
             Replica::standalone(config, state, now)
         } else {
             tracing::warn!(
-                "the disk of {logs} is full: this server serves reads only, until there is room"
+                "the disk of {logs} is full: this server serves reads only, until space is freed"
             );
             Replica::read_only(config, state, now)
         }
@@ -449,7 +449,7 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
         tracing::warn!("{warning}");
     }
     for problem in &opened.repaired {
-        tracing::warn!("{problem}; nothing is lost, because other files make up for it");
+        tracing::warn!("{problem}; nothing is lost, because other files contain the same data");
     }
     for (cause, problem) in &opened.recovery_reasons {
         if cause.is_fault() {
@@ -481,8 +481,8 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
             highest_known_position,
         }) if cause != Cause::Empty => tracing::warn!(
             cause = cause.name(), %last, had = %highest_known_position,
-            "this server is recovering: it gets what it lacks from the leader, and doesn't count \
-             towards a quorum until then"),
+            "this server is recovering: it fetches the missing data from the leader, and doesn't \
+             count towards a quorum until then"),
         None if opened.is_forced || !opened.recovery_reasons.is_empty() => {
             tracing::warn!(%last, "starting with the remaining data, as requested by `roo recover`")
         }

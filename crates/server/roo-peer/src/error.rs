@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The threads could not be started.
-    #[error("cannot start the threads for links between servers: {0}")]
+    #[error("cannot start the threads for peer connections: {0}")]
     Threads(#[source] std::io::Error),
     /// The operating system's random number generator failed.
     #[error("cannot get random numbers: {0}")]

@@ -321,8 +321,8 @@ impl SecretPolicy {
             }
             if all && !proven.all {
                 tracing::info!(
-                    "all servers of the ensemble have proved the shared secret: from now on no \
-                     server is accepted without it"
+                    "all servers of the ensemble have authenticated with the shared secret: from \
+                     now on no server is accepted without it"
                 );
             }
             proven.all = all;

@@ -108,8 +108,8 @@ pub enum Refusal {
     )]
     RootProtected,
     #[error(
-        "an ACL protects at least one node from you, and this command would bypass it: log in as a \
-         superuser (see DigestAuthenticationProvider.superDigest)"
+        "this command needs the superuser, because it bypasses ACLs that restrict your access \
+         (see DigestAuthenticationProvider.superDigest)"
     )]
     NodesProtected,
     #[error("only a superuser may do this (see DigestAuthenticationProvider.superDigest)")]

@@ -416,7 +416,7 @@ fn io_parts(config: &ServerConfig) -> io::Result<(Vec<Poll>, Vec<Arc<IoHandle>>)
 
 fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
-        tracing::error!("a thread of the server panicked");
+        tracing::error!("a server thread panicked");
     }
 }
 
@@ -512,7 +512,8 @@ impl Starter {
         let open = self.config.exposures(self.trust.is_some()).join("; ");
         if !open.is_empty() {
             tracing::warn!(
-                "this server is open to strangers: {open}. `roo init` creates a secure ensemble"
+                "this server is open to unauthorized access: {open}. `roo init` creates a secure \
+                 ensemble"
             );
         }
     }

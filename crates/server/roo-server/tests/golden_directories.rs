@@ -203,7 +203,7 @@ fn a_torn_tail_is_reported_with_its_size() {
         .collect();
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     assert!(
-        warnings[0].contains("cut an unfinished record of"),
+        warnings[0].contains("truncated an unfinished record of"),
         "{warnings:?}"
     );
 }
@@ -251,7 +251,7 @@ fn a_log_that_ends_before_a_snapshot_cut_short_is_refused() {
     fs::rename(version.join("snapshot.50"), version.join("snapshot.70")).unwrap();
     let error = open(copy.path()).unwrap_err().to_string();
     assert!(
-        error.contains("snapshot.70") && error.contains("cut short"),
+        error.contains("snapshot.70") && error.contains("is truncated"),
         "{error}"
     );
 }
@@ -280,7 +280,7 @@ fn a_damaged_snapshot_without_a_log_is_refused() {
         fs::write(version.join(name), content).unwrap();
         let error = open(copy.path()).unwrap_err().to_string();
         assert!(
-            error.contains(name) && error.contains("cut short"),
+            error.contains(name) && error.contains("is truncated"),
             "{error}"
         );
     }

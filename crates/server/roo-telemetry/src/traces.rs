@@ -204,7 +204,7 @@ impl Traces {
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread for traces panicked");
+            tracing::error!("the trace exporter thread panicked");
         }
     }
 

@@ -50,7 +50,7 @@ pub enum BackupError {
         mark: String,
     },
     /// An object's content doesn't match the digest or the zxids in its name.
-    #[error("{object} is damaged: {what}; restore another moment, or copy the object again")]
+    #[error("{object} is damaged: {what}; restore another point in time, or copy the object again")]
     Damaged {
         /// The object.
         object: String,

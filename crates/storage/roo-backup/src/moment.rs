@@ -10,7 +10,7 @@ use roo_proto::ids::{WallTime, Zxid};
 use crate::object::show_time;
 
 /// The hint that is appended to parse errors.
-const EXAMPLES: &str = "write for example '10m ago', 14:05, '2026-12-23 14:05:10', \
+const EXAMPLES: &str = "use a value such as '10m ago', 14:05, '2026-12-23 14:05:10', \
                         2026-12-23T14:05:10Z, or a zxid such as 0x1000000ab";
 
 /// The moment to restore. Operators write `latest`, a zxid such as `0x1000000ab`, a time such as
@@ -96,7 +96,10 @@ fn parse_time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
         let zone = now.time_zone().clone();
         let zoned = zone.into_ambiguous_zoned_datetime(local).unambiguous();
         return zoned.map(|zoned| zoned.timestamp()).map_err(|_| {
-            format!("the clocks change at {text}: add the offset, as in 2026-10-25T02:30:00+01:00")
+            format!(
+                "{text} falls in a daylight saving time change: add the UTC offset, as in \
+                     2026-10-25T02:30:00+01:00"
+            )
         });
     }
     let span = text.parse::<Span>().map_err(|_| invalid_time_error(text))?;
@@ -175,7 +178,7 @@ mod tests {
             "10000002a",
         ] {
             let error = parse(text).unwrap_err();
-            assert!(error.contains("write for example"), "{text}: {error}");
+            assert!(error.contains("use a value such as"), "{text}: {error}");
         }
     }
 
@@ -183,7 +186,7 @@ mod tests {
     fn local_times_that_exist_twice_or_never_need_an_offset() {
         for text in ["2026-10-25 02:30", "2026-03-29 02:30"] {
             let error = parse(text).unwrap_err();
-            assert!(error.contains("add the offset"), "{error}");
+            assert!(error.contains("add the UTC offset"), "{error}");
         }
         let second = parse("2026-10-25T02:30:00+01:00").unwrap();
         assert_eq!(second.to_string(), "2026-10-25T01:30:00Z");

@@ -41,7 +41,7 @@ pub enum PlanError {
         after: Option<Point>,
     },
     #[error(
-        "{url} has data of several ensembles that aren't restored from each other: {}. Choose \
+        "{url} has data from several unrelated ensembles: {}. Choose \
          one with --ensemble",
         describe_spans(spans)
     )]
@@ -71,12 +71,12 @@ fn nearest(before: Option<Point>, after: Option<Point>) -> String {
     let show = |point: Point| format!("{} (zxid {})", show_time(point.time), point.zxid);
     match (before.map(show), after.map(show)) {
         (Some(before), Some(after)) => {
-            format!("the nearest moments that can be are {before} and {after}")
+            format!("the nearest restore points are {before} and {after}")
         }
         (Some(before), None) => {
             format!("the last saved change is from {before}; `latest` restores it")
         }
-        (None, Some(after)) => format!("the first moment that can be is {after}"),
+        (None, Some(after)) => format!("the earliest restore point is {after}"),
         (None, None) => "nothing is saved".into(),
     }
 }

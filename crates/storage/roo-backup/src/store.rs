@@ -345,7 +345,7 @@ impl Store {
         if hasher.finish() != digest {
             return Err(BackupError::Damaged {
                 object: format!("{path} in {}", self.url),
-                what: "its digest isn't the one in its name".into(),
+                what: "its digest doesn't match its name".into(),
             });
         }
         file.sync_data().at("sync", target)?;

@@ -94,7 +94,7 @@ pub enum UploadError {
     #[error(
         "{url} has changes that this server doesn't have, up to {last} from {time}. Somebody has \
          probably put back an old copy of its data, so nothing more is saved: set backup.url to \
-         another place"
+         another location"
     )]
     Divergence {
         /// The backup.

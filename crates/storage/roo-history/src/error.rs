@@ -13,7 +13,7 @@ pub enum HistoryError {
     Store(#[from] StoreError),
     #[error("no snapshots (snapshot.ZXID) in {dir}")]
     NoSnapshots { dir: String },
-    #[error("the oldest snapshot in {dir} is of {oldest}, after {wanted}")]
+    #[error("the oldest snapshot in {dir} is at {oldest}, after {wanted}")]
     BeforeSnapshots {
         dir: String,
         oldest: Zxid,
@@ -33,8 +33,8 @@ pub enum HistoryError {
     #[error("the backup ends at {last}, before {wanted}")]
     AfterLogs { last: Zxid, wanted: Zxid },
     #[error(
-        "{origin}: {count} digests do not match the data, so it is damaged; use another backup, or \
-         an earlier moment"
+        "{origin}: {count} digests do not match the data, so it is damaged; use another backup, \
+         or an earlier point in time"
     )]
     DigestMismatch { origin: String, count: u64 },
 }

@@ -19,7 +19,7 @@ pub type Transaction = (TxnHeader, Txn, Option<TxnDigest>);
 /// # Errors
 /// If it isn't a valid transaction.
 pub fn decode(record: &Record<'_>) -> Result<Transaction, StoreError> {
-    let advice = "no server writes such a record";
+    let advice = "its checksum is correct, but it isn't a valid transaction";
     txn::decode_record(record.payload)
         .map_err(|error| StoreError::corrupt(record.file, record.offset, error.to_string(), advice))
 }

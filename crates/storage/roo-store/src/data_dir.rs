@@ -363,7 +363,7 @@ pub fn read_my_id(disk: &dyn Disk, data_dir: &Path) -> Result<Option<i64>, Store
     line.trim().parse().map(Some).map_err(|_| {
         StoreError::layout(
             &path,
-            format!("the first line is {line:?}, expected this server's number"),
+            format!("the first line is {line:?}, expected this server's ID"),
             "write the N of this server's server.N line into it",
         )
     })

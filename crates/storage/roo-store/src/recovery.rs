@@ -128,7 +128,7 @@ impl Snapshots {
             !file.temporary && file.zxid > last && (is_empty || file.zxid.counter() > 0)
         };
         let file = self.unfinished.iter().find(lost)?;
-        let what = format!("it is cut short, and the log ends before it, at {last}");
+        let what = format!("it is truncated, and the log ends before it, at {last}");
         let advice =
             format!("put back the log, or an intact copy of this file; if you can't: {REPAIR}");
         let error = StoreError::corrupt(&file.path, file.len, what, &advice);

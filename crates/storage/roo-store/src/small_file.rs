@@ -64,7 +64,7 @@ pub(crate) fn needs_repair(
     let path = path.display();
     findings.push(match matches {
         Ok(true) => return Ok(false),
-        Ok(false) => format!("{path} is missing, or isn't what the server has written"),
+        Ok(false) => format!("{path} is missing, or was modified or damaged"),
         Err(error) if error.is_damage() => error.problem(),
         Err(error) => return Err(error),
     });

@@ -536,7 +536,7 @@ impl SnapshotReader {
         }
         while self.unread.len() < min_len {
             if !self.read_more()? {
-                return Err(self.corrupt("it ends early"));
+                return Err(self.corrupt("it is truncated"));
             }
         }
         Ok(self.buffer.get(self.unread.clone()).unwrap_or_default())

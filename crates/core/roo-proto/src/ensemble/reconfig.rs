@@ -139,7 +139,7 @@ fn entries(text: &str) -> impl Iterator<Item = &str> {
 
 fn server_id(text: &str) -> Result<ServerId, Refusal> {
     text.parse().map(ServerId).map_err(|_| {
-        let why = format!("{text:?} is not the ID of a server");
+        let why = format!("{text:?} is not a valid server ID");
         refusal(ErrorCode::MARSHALLING_ERROR, &why)
     })
 }

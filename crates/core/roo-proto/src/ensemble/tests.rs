@@ -162,11 +162,11 @@ fn each_participant_is_in_one_group() {
         ),
         (
             "group.1=1:2:3",
-            "group.1: expected participants only: server.3 is none",
+            "group.1: expected only participants, but server.3 isn't a participant",
         ),
         (
             "group.1=1:2:9",
-            "group.1: expected participants only: server.9 is none",
+            "group.1: expected only participants, but server.9 isn't a participant",
         ),
         (
             "group.1=1,2",
@@ -174,7 +174,7 @@ fn each_participant_is_in_one_group() {
         ),
         (
             "group.1=1:2\nweight.1=0\nweight.2=0",
-            "weight.N: expected a participant that weighs more than 0",
+            "weight.N: expected a participant with a weight greater than 0",
         ),
         (
             "group.1=1:2\nweight.1=-1",

@@ -277,7 +277,7 @@ pub(super) fn check_size(members: &BTreeMap<ServerId, Member>) -> Result<(), Ens
         let client = member.client_addresses().map(|client| &client.host);
         let mut hosts = member.addresses.iter().map(|it| &it.host).chain(client);
         if hosts.any(|host| host.len() > MAX_HOST_BYTES) {
-            let expected = format!("names of hosts with at most {MAX_HOST_BYTES} characters");
+            let expected = format!("host names with at most {MAX_HOST_BYTES} characters");
             return Err(error(Fault::Value, &key, None, &expected));
         }
     }
@@ -301,7 +301,7 @@ fn check_groups(
         let role = ensemble.members.get(id).map(|member| member.role);
         if role != Some(MemberRole::Voter) {
             let key = format!("group.{group}");
-            let expected = format!("participants only: server.{} is none", id.0);
+            let expected = format!("only participants, but server.{} isn't a participant", id.0);
             return Err(error(Fault::Value, &key, None, &expected));
         }
     }
@@ -315,7 +315,7 @@ fn check_groups(
             Fault::Value,
             "weight.N",
             None,
-            "a participant that weighs more than 0",
+            "a participant with a weight greater than 0",
         ));
     }
     if i64::try_from(total).is_err() {

@@ -49,7 +49,7 @@ impl Source for &[u8] {
         let is_enough = self.len() >= min_len;
         is_enough
             .then_some(*self)
-            .ok_or_else(|| SourceError("the bytes end early".into()))
+            .ok_or_else(|| SourceError("unexpected end of data".into()))
     }
 
     fn consume(&mut self, count: usize) {

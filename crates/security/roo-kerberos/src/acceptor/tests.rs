@@ -174,7 +174,7 @@ fn a_ticket_is_useless_without_its_key() {
     let error = service.log_in(&ticket, NOW).unwrap_err();
     assert_eq!(
         error,
-        AcceptError::Malformed("the ticket is another client's")
+        AcceptError::Malformed("the ticket belongs to another client")
     );
 }
 

@@ -25,7 +25,7 @@ pub(super) enum Keys {
 pub(super) fn parse(bytes: &[u8], password: Option<&str>, keys: Keys) -> Result<Store, Problem> {
     let (content, checksum) = bytes
         .split_last_chunk::<DIGEST_BYTES>()
-        .ok_or_else(|| Problem::content("it's cut off"))?;
+        .ok_or_else(|| Problem::content("it's truncated"))?;
     // The checksum is a hash of the password, a phrase fixed by the format, and the content.
     // Without a password it can't be verified; Java allows that for trust stores.
     if let Some(password) = password
@@ -140,7 +140,7 @@ fn decrypt(encrypted: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'st
     };
     let encrypted_data = encrypted_data(encrypted)
         .ok_or_else(|| Problem::content("one of its private keys isn't protected as in JKS"))?;
-    let damaged = || Problem::content("one of its private keys is cut off");
+    let damaged = || Problem::content("one of its private keys is truncated");
     let (salt, rest) = encrypted_data
         .split_at_checked(DIGEST_BYTES)
         .ok_or_else(damaged)?;

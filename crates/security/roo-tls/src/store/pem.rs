@@ -41,7 +41,7 @@ fn private_key(
 ) -> Result<Option<PrivateKeyDer<'static>>, Problem> {
     if section.headers().get("DEK-Info").is_some() {
         return Err(Problem::content(
-            "its private key has an obsolete encryption. Convert the key: \
+            "its private key uses an obsolete encryption format. Convert the key: \
              openssl pkcs8 -topk8 -in OLD.key -out NEW.key",
         ));
     }

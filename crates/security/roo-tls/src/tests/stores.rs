@@ -245,7 +245,7 @@ fn errors_name_the_setting_the_file_and_the_reason() {
         (
             &issued.key.clone().into_bytes(),
             None,
-            "keyStore.location: none of its certificates belongs to its private key",
+            "keyStore.location: none of its certificates matches its private key",
         ),
         (
             &b"nothing".to_vec(),

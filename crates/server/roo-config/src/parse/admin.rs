@@ -20,7 +20,7 @@ impl Settings {
         }
         // Compat: C-217 Apache's server would start, and admit callers without a certificate.
         if admin.need_client_auth && !admin.force_https {
-            let problem = "without HTTPS, nobody would need a certificate: set admin.forceHttps=true \
+            let problem = "client certificates require HTTPS: set admin.forceHttps=true \
                            as well";
             return Err(self.custom_error("admin.needClientAuth", problem));
         }

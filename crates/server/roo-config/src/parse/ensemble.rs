@@ -436,7 +436,7 @@ impl Settings {
             (Some(id), _) | (None, Some(id)) => ServerId(id),
             (None, None) => {
                 let problem = format!(
-                    "this file is missing: write the number of this server into it (one of \
+                    "this file is missing: write this server's ID to it (one of \
                      {ids}), or use --id"
                 );
                 return Err(id_error(problem));
@@ -472,7 +472,7 @@ impl Settings {
             return Ok(id);
         }
         let problem = format!(
-            "server {0} isn't one of {ids}: correct the number, or add a server.{0} line to the \
+            "server {0} isn't one of {ids}: correct the ID, or add a server.{0} line to the \
              configuration of every server; if this server was removed, leave it stopped",
             id.0
         );
@@ -504,10 +504,12 @@ impl Settings {
 
     fn warn_of_even_numbers(&mut self, voters: usize) {
         let text = match voters {
-            1 => "1 server votes: the ensemble stops when it fails; 3 tolerate one failure".into(),
-            2 => "2 servers vote: the ensemble stops when one fails; 3 tolerate one failure".into(),
+            1 => "only 1 voting server: the ensemble stops when it fails; 3 tolerate one failure"
+                .into(),
+            2 => "only 2 voting servers: the ensemble stops when one fails; 3 tolerate one failure"
+                .into(),
             n if n % 2 == 0 => format!(
-                "{n} servers vote: they tolerate no more failures than {}",
+                "{n} voting servers tolerate no more failures than {}",
                 n - 1
             ),
             _ => return,

@@ -178,7 +178,7 @@ impl JavaEnvironment {
                 && !shell::read(Path::new(file)).is_ok_and(|text| !text.contains("-D"))
             {
                 return refuse(format!(
-                    "{file} may contain Java flags, but RooKeeper doesn't read files of options; \
+                    "{file} may contain Java flags, but RooKeeper doesn't read options files; \
                      move its -D flags to {name}"
                 ));
             }

@@ -36,7 +36,7 @@ impl Settings {
         }
         let name = option("principal").ok_or("set principal=\"zookeeper/HOST@REALM\"")?;
         let Ok(mut principal) = Principal::parse(name) else {
-            return Err(format!("{name:?} isn't the name of a principal"));
+            return Err(format!("{name:?} isn't a valid principal"));
         };
         let path = option("keyTab").map_or(DEFAULT_KEYTAB, String::as_str);
         let path = crate::jaas_location::keytab_path(path);
@@ -144,11 +144,7 @@ mod tests {
             "cannot read the keytab /none: entity not found",
         );
         fails("/text", "zk/a", "/text: not a keytab, or damaged at byte 0");
-        fails(
-            "/zk a@X",
-            "zk//a",
-            "\"zk//a\" isn't the name of a principal",
-        );
+        fails("/zk a@X", "zk//a", "\"zk//a\" isn't a valid principal");
         let expected = "/zk a@X: the keytab has no key of zk/b@X, only of zk/a@X";
         fails("/zk a@X", "zk/b@X", expected);
         let expected = "/zk a@X: the keytab has no key of zk/_HOST@Y for any host";

@@ -43,7 +43,7 @@ impl Settings {
         self.read_client_login(auth)?;
         if auth.login.is_some() && !auth.has_scheme(SASL) {
             self.warnings.push(format!(
-                "clients that log in with SASL get no access to nodes by their names: set \
+                "clients that log in with SASL won't match sasl ACL entries: set \
                  {SASL_PROVIDER}"
             ));
         }
@@ -62,7 +62,7 @@ impl Settings {
         }
         let enabled = ["digest", "ip", SASL, X509, "ensemble"];
         let enabled: Vec<&str> = enabled.into_iter().filter(|s| auth.has_scheme(s)).collect();
-        let mut expected = format!("schemes that the server has: {}", enabled.join(", "));
+        let mut expected = format!("schemes that are enabled: {}", enabled.join(", "));
         if !auth.has_scheme(SASL) {
             expected.push_str(&format!(" (for sasl, set {SASL_PROVIDER})"));
         }

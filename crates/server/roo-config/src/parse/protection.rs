@@ -108,7 +108,7 @@ fn unmet_requirements_error(
 ) -> ConfigError {
     let mut problem = first.reason.clone();
     let remedy = if first.is_unknown {
-        problem.push_str(" The server doesn't start without a protection that it may ask for. ");
+        problem.push_str(" Ignoring it could leave the server unprotected. ");
         "Correct"
     } else {
         problem.push_str(", and without that protection the server would be open to everybody. ");

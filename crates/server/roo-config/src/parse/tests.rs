@@ -115,7 +115,7 @@ fn every_error_names_the_line_key_and_expected_value() {
         ),
         (
             "dataDir=/d\nadmin.needClientAuth=true\nadmin.portUnification=true",
-            "zoo.cfg:2: admin.needClientAuth=true: without HTTPS, nobody would need a certificate: \
+            "zoo.cfg:2: admin.needClientAuth=true: client certificates require HTTPS: \
              set admin.forceHttps=true as well",
         ),
     ];

@@ -117,7 +117,7 @@ impl Parser<'_> {
         parse: impl FnOnce(&mut Self) -> Result<T, SyntaxError>,
     ) -> Result<T, SyntaxError> {
         if self.depth == DEPTH_MAX {
-            return self.fail("such deep nesting");
+            return self.fail("deeply nested syntax");
         }
         self.depth += 1;
         let parsed = parse(self);
@@ -205,7 +205,7 @@ impl Parser<'_> {
                 [chain, Command::Status(true), next]
             }));
         }
-        self.fail("such a long chain of commands")
+        self.fail("a very long chain of commands")
     }
 
     fn pipeline(&mut self) -> Result<Command, SyntaxError> {

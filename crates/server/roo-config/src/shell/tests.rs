@@ -106,7 +106,7 @@ fn syntax_with_an_unknown_effect_is_refused() {
         ("if true; then F=a", "a command that lacks its `fi`"),
         ("IFS=,", "a change of IFS"),
         (&doubling, "more than 4 MiB"),
-        (&nested, "such deep nesting"),
+        (&nested, "deeply nested syntax"),
     ] {
         let error = evaluate(&format!("\n{script}")).unwrap_err().to_string();
         let expected = format!("script:2: cannot evaluate {expected}");
@@ -120,7 +120,7 @@ fn a_file_that_includes_itself_is_refused() {
     let script = format!(". {}", file.path().display());
     std::fs::write(&file, &script).unwrap();
     let error = evaluate(&script).unwrap_err().to_string();
-    assert!(error.contains("include each other"), "{error}");
+    assert!(error.contains("deeply nested includes"), "{error}");
 }
 
 proptest! {

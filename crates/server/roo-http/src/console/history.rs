@@ -83,7 +83,7 @@ impl Position {
             let (zxid, index) = (Zxid(hexadecimal::parse(zxid)?), index.parse().ok()?);
             Some(Self { zxid, index })
         });
-        position.ok_or_else(|| ConsoleError::Invalid("This isn't a position in a history.".into()))
+        position.ok_or_else(|| ConsoleError::Invalid("Invalid history position.".into()))
     }
 }
 

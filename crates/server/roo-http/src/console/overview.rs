@@ -264,7 +264,7 @@ impl Console {
                     Err(ProbeErrorKind::Unreachable.error(error.to_string()))
                 }),
                 None => {
-                    let why = "not reachable over the peer port, and the server list doesn't have \
+                    let why = "no response on the peer port, and the server list doesn't have \
                                its client port";
                     Err(ProbeErrorKind::Unreachable.error(why))
                 }

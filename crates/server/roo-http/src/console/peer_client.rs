@@ -163,5 +163,5 @@ async fn send(address: &str, command: &str) -> Result<String, ProbeError> {
         io::ErrorKind::ConnectionRefused => ProbeErrorKind::Stopped,
         _ => ProbeErrorKind::Unreachable,
     };
-    Err(kind.error(format!("not reachable: {text}")))
+    Err(kind.error(text))
 }

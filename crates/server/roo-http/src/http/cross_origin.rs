@@ -43,7 +43,7 @@ pub(super) async fn guard(
         Exemption::AnyOrigin => true,
     };
     if !allows_origin && is_from_another_site(headers) {
-        let text = "This request comes from another web site.";
+        let text = "This cross-origin request isn't allowed.";
         return error_page(StatusCode::FORBIDDEN, text);
     }
     // Compat: C-218 Apache's AdminServer checks neither the origin nor the host.

@@ -74,7 +74,7 @@ async fn join(
         .filter(|_| caller.uses_tls);
     let request = body.and_then(|body| serde_json::from_slice(&body).ok());
     let request: JoinRequest =
-        request.ok_or_else(|| refused("expected a request of `roo join`"))?;
+        request.ok_or_else(|| refused("expected a request from `roo join`"))?;
     let grant = grant(backend, &request).await?;
     tracing::info!(from = %caller.address, host = request.host, token = request.token, "gave the ensemble's credentials to server {}", grant.id);
     Ok(json(&grant))
@@ -161,7 +161,7 @@ fn check_address(ensemble: &mut Ensemble, request: &JoinRequest) -> Result<(), R
         .any(|(_, at)| is_loopback(&at.host) != is_loopback(host))
     {
         return Err(refused(
-            "either all members or none have a loopback address: change --host",
+            "loopback and non-loopback addresses can't be mixed: change --host",
         ));
     }
     let taken = addresses

@@ -176,7 +176,7 @@ impl Listener {
                     let acceptor = Arc::clone(self);
                     connections.spawn(async move {
                         if let Err(error) = acceptor.serve(stream, address, permit).await {
-                            tracing::debug!(%address, %error, "a connection for the admin server broke");
+                            tracing::debug!(%address, %error, "a connection to the admin server failed");
                         }
                     });
                 }
@@ -298,7 +298,9 @@ impl Listener {
         self.state.count(|it| &it.http2_memory);
         self.timeout.shorten();
         if self.warning.is_due(self.clock.now()) {
-            tracing::warn!(%client, "closed a connection with HTTP/2: their buffers exceed their share of memoryLimitBytes; raise it if there are many gRPC clients");
+            tracing::warn!(%client, "closed an HTTP/2 connection: HTTP/2 buffers exceed their \
+                                     share of memoryLimitBytes; raise it if there are many gRPC \
+                                     clients");
         }
         Err(io::ErrorKind::QuotaExceeded.into())
     }

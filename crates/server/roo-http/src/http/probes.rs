@@ -47,7 +47,7 @@ pub(super) fn readiness(backend: Option<&Backend>) -> Result<&'static str, &'sta
         }
         Role::ReadOnly => Err("not ready: there is no leader, so this server only serves reads"),
         Role::Looking if admin.is_disk_full() => {
-            Err("not ready: the disk is full, so this server stays out of its ensemble")
+            Err("not ready: the disk is full, so this server can't join its ensemble")
         }
         Role::Looking => Err("not ready: there is no leader, or this server is still catching up"),
     }

@@ -70,7 +70,7 @@ impl AppState {
         body: Body,
     ) -> Result<Response, CommandError> {
         if !self.config.restore_enabled {
-            let why = "admin.restore.enabled=false forbids this";
+            let why = "this command is disabled (admin.restore.enabled=false)";
             return Err(CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         let shared = &backend.admin.shared;

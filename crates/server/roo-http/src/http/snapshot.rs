@@ -30,7 +30,7 @@ impl AppState {
     ) -> Result<Response, CommandError> {
         let (config, counters) = (&backend.admin.config, &backend.admin.shared.stats.counters);
         if !self.config.snapshot_enabled {
-            let why = "admin.snapshot.enabled=false forbids this";
+            let why = "this command is disabled (admin.snapshot.enabled=false)";
             return Err(CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         let failed = |why: &str| CommandError::new(StatusCode::INTERNAL_SERVER_ERROR, why);

@@ -289,7 +289,10 @@ fn commands_and_failed_logins_are_in_the_audit_log() {
         ("ann", "administer\treason=shed_connections\tresult=success"),
         ("ann", "administer\treason=restore\tresult=failure"),
         ("127.0.0.1", "administer\treason=snapshot\tresult=failure"),
-        ("127.0.0.1", "wrong login on the admin port\tresult=failure"),
+        (
+            "127.0.0.1",
+            "failed login on the admin port\tresult=failure",
+        ),
     ] {
         let is_it = |line: &str| line.contains(user) && line.ends_with(end);
         assert!(log.lines().any(is_it), "{end}: {log}");

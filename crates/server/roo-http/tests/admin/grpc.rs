@@ -400,7 +400,7 @@ async fn an_address_has_half_of_the_memory_for_connections() {
     }
     let mut refused = connect(&server).await;
     assert!(refused.send_request(alive().unwrap()).await.is_err());
-    await_log("closed a connection with HTTP/2");
+    await_log("closed an HTTP/2 connection");
     server.await_limit("http2_memory");
     assert_eq!(server.get("/livez").status, 200);
 }
@@ -438,5 +438,5 @@ async fn frames_that_nobody_reads_take_limited_memory() {
     let _ = socket.write_all(&bytes).await;
     let closed = timeout(WAIT_TIMEOUT, socket.read_to_end(&mut Vec::new())).await;
     assert!(closed.is_ok(), "the connection is still open");
-    await_log("closed a connection with HTTP/2");
+    await_log("closed an HTTP/2 connection");
 }

@@ -120,8 +120,8 @@ impl StorageWorker {
         };
         if member.is_unlisted_observer && ensemble.is_voter(member.me) {
             return Err(FatalError::WrongRole(format!(
-                "the ensemble has a new server {}, and this observer has the same number: give it \
-                 another one",
+                "the ensemble has a new server {}, and this observer has the same ID: give it a \
+                 different ID",
                 member.me.0
             )));
         }

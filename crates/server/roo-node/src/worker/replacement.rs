@@ -29,7 +29,7 @@ impl StorageWorker {
         log_replaced_files(
             &replaced,
             self.disk.as_ref(),
-            "changes that the leader doesn't have were cut off. Usually they were never \
+            "changes that the leader doesn't have were truncated. Usually they were never \
              acknowledged; `roo log dump` shows them in",
         );
         Ok(())
@@ -50,7 +50,7 @@ impl StorageWorker {
             }
             Err(ReceiveError::Store(error)) => Err(error.into()),
             Err(ReceiveError::Peer(why)) => {
-                tracing::warn!(%zxid, "cannot take the leader's snapshot, trying again: {why}");
+                tracing::warn!(%zxid, "cannot install the leader's snapshot, retrying: {why}");
                 return Ok(Event::SnapshotFailed { link });
             }
         };
@@ -147,7 +147,7 @@ impl StorageWorker {
             && drops_data
             && !is_lost_by_ensemble
         {
-            return Err(cluster_id.other_history_error("the leader has another history"));
+            return Err(cluster_id.other_history_error("the leader has a different history"));
         }
         let is_empty = || -> Result<bool, StoreError> {
             Ok(host.is_state_untouched() && list_logs(disk, &dir.logs)?.is_empty())

@@ -295,7 +295,7 @@ fn own_initial_message(local: &LocalServer) -> InitialMessage {
 pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, inbound: Inbound) {
     let from = inbound.from;
     if let Err(error) = connection::set_socket_options(&stream, &shared.parameters) {
-        tracing::debug!("an election connection from {from} broke: {error}");
+        tracing::debug!("an election connection from {from} failed: {error}");
         return;
     }
     let identified = async {
@@ -410,7 +410,7 @@ async fn identify(
     // Port scans and broken connections are normal.
     let initial = initial.await.ok()?.map_err(|error| {
         let text = format!(
-            "{from} does not speak the protocol of Apache ZooKeeper's elections ({error}): a client \
+            "{from} does not speak Apache ZooKeeper's election protocol ({error}): a client \
              or another program may be using the wrong port"
         );
         shared.refusal_log.report_wrong_protocol(from, text);

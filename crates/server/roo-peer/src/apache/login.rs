@@ -148,9 +148,10 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
             tracing::debug!("{caller} did not finish its login");
             return None;
         }
-        Err(LoginError::UnexpectedData) => {
-            login::inbound_failure(caller, &SaslError::Malformed("it isn't part of a login"))
-        }
+        Err(LoginError::UnexpectedData) => login::inbound_failure(
+            caller,
+            &SaslError::Malformed("unexpected packet during the login"),
+        ),
         Err(LoginError::Sasl(error)) => login::inbound_failure(caller, &error),
         Err(LoginError::Refused(refused)) => refused,
     };
@@ -163,9 +164,9 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 /// Reports a server that tries to log in although SASL is disabled on this one.
 pub(super) fn report_sasl_disabled(shared: &Shared, refused_peer: &RefusedPeer, caller: &str) {
     let text = format!(
-        "{caller} is refused: it logs in, but this server knows no users; set \
-         quorum.auth.enableSasl=true on every server before quorum.auth.learnerRequireSasl=true on \
-         any"
+        "{caller} is refused: it tried to authenticate, but SASL is disabled on this server; set \
+         quorum.auth.enableSasl=true on every server before quorum.auth.learnerRequireSasl=true \
+         on any"
     );
     shared
         .refusal_log

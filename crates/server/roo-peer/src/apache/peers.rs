@@ -88,8 +88,8 @@ fn advice(reason: RefusalReason, id: ServerId) -> String {
             "this server has the same id; give each server its own myid".into()
         }
         RefusalReason::NoSecret => {
-            "it can't prove the shared secret, which this server requires; to use Apache \
-             ZooKeeper servers, restart all RooKeeper servers with peer.secretFile=none"
+            "it can't authenticate with the shared secret, which this server requires; to use \
+             Apache ZooKeeper servers, restart all RooKeeper servers with peer.secretFile=none"
                 .into()
         }
         RefusalReason::NoLogin => {

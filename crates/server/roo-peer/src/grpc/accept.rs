@@ -120,11 +120,11 @@ pub(crate) async fn serve(
 fn report_handshake_error(shared: &Shared, from: SocketAddr, error: &hyper::Error) {
     let causes = decode::sanitize_text(&error_chain(error));
     if !is_other_protocol(error) {
-        tracing::debug!("a connection from {from} broke: {causes}");
+        tracing::debug!("a connection from {from} failed: {causes}");
         return;
     }
     let text = format!(
-        "{from} does not speak the protocol of RooKeeper servers ({causes}): a client or an Apache \
+        "{from} does not speak RooKeeper's peer protocol ({causes}): a client or an Apache \
          ZooKeeper server may be using the wrong port, or a server uses TLS (sslQuorum=true) and \
          this one has no certificate for it"
     );

@@ -385,7 +385,7 @@ fn proposal(proposal: pb::Proposal) -> Result<Proposal> {
 fn required_ensemble(it: Option<pb::Ensemble>) -> Result<Ensemble> {
     match it {
         Some(it) => ensemble(it),
-        None => protocol_error("no ensemble where one must be"),
+        None => protocol_error("a message without the required ensemble"),
     }
 }
 
@@ -401,7 +401,7 @@ fn ensemble(it: pb::Ensemble) -> Result<Ensemble> {
     for encoded in it.members {
         let id = ServerId(encoded.id);
         if members.insert(id, member(encoded)?).is_some() {
-            return protocol_error(format!("an ensemble with two servers {}", id.0));
+            return protocol_error(format!("an ensemble with the duplicate server ID {}", id.0));
         }
     }
     let voting = if it.hierarchical {

@@ -464,7 +464,7 @@ fn classify_error(
         (None, Some(PrefaceError::NotHttp2) | None) => Refusal::new(
             RefusalReason::NotAPeer,
             format!(
-                "the program at {endpoint} does not speak the protocol of RooKeeper servers ({}): \
+                "the program at {endpoint} does not speak RooKeeper's peer protocol ({}): \
              check the port in the server.{} line",
                 decode::sanitize_text(&error_chain(error)),
                 to.0

@@ -78,15 +78,13 @@ pub(crate) async fn receive(
             Ok(None) => return,
             Err(status) => {
                 let why = decode::sanitize_text(&dial::error_chain(&status));
-                tracing::debug!("the election stream with server {} broke: {why}", from.0);
+                tracing::debug!("the election stream with server {} failed: {why}", from.0);
                 return;
             }
         };
         let notification = match kind {
             Some(Kind::Notification(notification)) => decode::notification(notification),
-            _ => Err(decode::ProtocolError(
-                "a frame that doesn't belong there".into(),
-            )),
+            _ => Err(decode::ProtocolError("an unexpected frame".into())),
         };
         let notification = match notification {
             Ok(notification) => notification,

@@ -155,9 +155,10 @@ pub(crate) fn outbound_refusal_text(
             to.0
         ),
         RefusalReason::IdInUse => format!(
-            "server {0} at {endpoint} refuses this server, because another server {1} has answered \
-             at the address in its server.{1} line: if this is a copy, stop it or list only the \
-             copies in its zoo.cfg; if it replaces that server, the address must lead here",
+            "server {0} at {endpoint} refuses this server, because another server {1} has \
+             answered at the address in its server.{1} line: if this is a copy, stop it or list \
+             only the copies in its zoo.cfg; if it replaces that server, the address must point \
+             to this host",
             to.0, local.id.0
         ),
         RefusalReason::WrongLogin => login::rejected(to, endpoint).text,
@@ -181,9 +182,9 @@ const JOIN_WITHOUT_SECRET_ADVICE: &str = "To join servers that don't have the se
 /// Describes the problem and its remedy when the dialled server doesn't prove the shared secret.
 pub(crate) fn missing_secret_text(to: ServerId, endpoint: &str) -> String {
     format!(
-        "the server at {endpoint} is not trusted: it does not prove the ensemble's shared secret, \
-         which server {} must; copy roo.secret from this server's dataDir to its dataDir and \
-         restart it. {JOIN_WITHOUT_SECRET_ADVICE}",
+        "the server at {endpoint} is not trusted: it did not authenticate with the ensemble's \
+         shared secret, which is required for server {}; copy roo.secret from this server's \
+         dataDir to its dataDir and restart it. {JOIN_WITHOUT_SECRET_ADVICE}",
         to.0
     )
 }
@@ -217,12 +218,12 @@ fn common_refusal_text(
             hex(local.identity)
         ),
         RefusalReason::TooOld => format!(
-            "{peer_name} ({1:?}) uses version {0} of the protocol between servers, this server uses \
+            "{peer_name} ({1:?}) uses version {0} of the peer protocol, this server uses \
              {MAJOR}: upgrade it",
             theirs.major, theirs.software
         ),
         RefusalReason::TooNew => format!(
-            "{peer_name} ({1:?}) uses version {0} of the protocol between servers, this server uses \
+            "{peer_name} ({1:?}) uses version {0} of the peer protocol, this server uses \
              {MAJOR}: upgrade this server",
             theirs.major, theirs.software
         ),
@@ -230,6 +231,6 @@ fn common_refusal_text(
             "{peer_name} has a different shared secret from this server: copy the same roo.secret to \
              the dataDir of every server"
         ),
-        _ => format!("{peer_name} does not speak the protocol of RooKeeper servers"),
+        _ => format!("{peer_name} does not speak RooKeeper's peer protocol"),
     }
 }

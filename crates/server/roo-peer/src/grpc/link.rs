@@ -74,7 +74,7 @@ async fn receive(
             Some(Kind::Close(close)) => {
                 return Err(LinkEnd::Lost(decode::sanitize_text(&close.why)));
             }
-            Some(_) => return Err(violation("a frame that doesn't belong on a link")),
+            Some(_) => return Err(violation("an unexpected frame")),
             None => return Err(violation("a frame of an unknown kind")),
         };
         let messages = decode::packets(packets).map_err(|error| violation(&error.0))?;

@@ -29,7 +29,7 @@ pub(super) fn handle_connection(
 /// whether it comes from an Apache ZooKeeper learner or is gRPC.
 async fn serve(shared: Arc<Shared>, stream: TcpStream, inbound: Inbound) {
     let from = inbound.from;
-    let log_broken = |error| tracing::debug!("a connection from {from} broke: {error}");
+    let log_broken = |error| tracing::debug!("a connection from {from} failed: {error}");
     if let Err(error) = stream.set_nodelay(true) {
         return log_broken(error);
     }

@@ -174,7 +174,7 @@ fn a_server_that_does_not_know_any_users_says_so() {
     introduce(&two, &three);
     for mut connection in [three.dial(&two), learner(&two)] {
         send_packet(&mut connection, AuthStatus::InProgress, Vec::new());
-        let parts = ["knows no users", "enableSasl=true"];
+        let parts = ["SASL is disabled on this server", "enableSasl=true"];
         assert_eq!(refused(&two, &parts), RefusalReason::WrongLogin);
     }
 }

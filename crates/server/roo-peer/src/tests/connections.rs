@@ -41,7 +41,7 @@ fn port_checks_are_not_logged() {
     stream.write_all(&[7; 100]).unwrap();
     let _ = stream.read_to_end(&mut Vec::new());
     let text = next_refusal(&server).2;
-    check(&text, &["does not speak the protocol of RooKeeper servers"]);
+    check(&text, &["does not speak RooKeeper's peer protocol"]);
     server.links.shutdown();
     assert_eq!(count!(server, _), 0);
 }

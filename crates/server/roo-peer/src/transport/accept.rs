@@ -40,7 +40,7 @@ impl Inbound {
     ) -> Option<T> {
         let why = tokio::select! {
             done = step => return Some(done),
-            () = self.permit.evicted.cancelled() => "there are too many such connections",
+            () = self.permit.evicted.cancelled() => "too many connections are waiting for a handshake",
             () = sleep_until(self.deadline) => "it has timed out",
             () = shared.stop.cancelled() => return None,
         };
@@ -83,7 +83,7 @@ pub(crate) async fn accept_tls(
             Ok(refused) => shared
                 .refusal_log
                 .report(&RefusedPeer::Host(from.ip()), *refused),
-            Err(error) => tracing::debug!("a connection from {from} broke: {error}"),
+            Err(error) => tracing::debug!("a connection from {from} failed: {error}"),
         }
         stream
     })?;

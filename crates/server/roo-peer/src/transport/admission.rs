@@ -81,8 +81,8 @@ pub(crate) async fn wait_until_secret_required(
         let changed = policy.changed.notified();
         if policy.requires_proof(peer, shared.is_member(peer)) {
             return tracing::info!(
-                "closing a connection with server {}: it has not proved the shared secret, which \
-                 is now required",
+                "closing a connection with server {}: it has not authenticated with the shared \
+                 secret, which is now required",
                 peer.0
             );
         }

@@ -86,7 +86,7 @@ impl LinkEnd {
 
     /// The peer has closed its side without a reason.
     pub(crate) fn by_peer() -> Self {
-        Self::Lost("the peer has ended it".into())
+        Self::Lost("the peer closed it".into())
     }
 }
 
@@ -306,7 +306,7 @@ impl Registry {
                 self.bulk_timeout,
                 link.id.0
             );
-            link.abort("nothing is taken");
+            link.abort("the peer isn't reading");
         }
         result.map_err(|_| LinkGone)
     }

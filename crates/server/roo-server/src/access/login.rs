@@ -96,8 +96,8 @@ impl Authenticator<'_> {
             address: self.address,
         };
         let reason = match denied {
-            Denied::WrongCredentials => "wrong login on the admin port",
-            Denied::TooLong => "too long a login on the admin port",
+            Denied::WrongCredentials => "failed login on the admin port",
+            Denied::TooLong => "oversized credentials on the admin port",
         };
         if let Some(audit) = self.shared.audit() {
             audit.log_denied(&client, "authenticate", reason);

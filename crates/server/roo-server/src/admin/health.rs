@@ -101,7 +101,8 @@ impl HealthWatch {
             tracing::warn!(
                 used_mb = memory.used_bytes >> 20,
                 limit_mb = memory.limit_bytes >> 20,
-                "znodes use most of their memory, and at the limit, creates fail: delete nodes, or raise memoryLimitBytes"
+                "znodes are close to their memory limit, at which creates fail: delete nodes, or \
+                 raise memoryLimitBytes"
             );
         }
     }

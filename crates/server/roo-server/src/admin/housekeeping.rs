@@ -89,8 +89,8 @@ fn log_rival_leader(admin: &Admin, limiter: &LogLimiter) {
         && let Some(rival) = zab.rival_leaders.first()
     {
         tracing::error!(
-            "this server leads, but so does server {}, and neither side sees the other's writes: \
-             `roo status` says what to do",
+            "this server is the leader, but so is server {}, and neither side sees the other's \
+             writes: `roo status` says what to do",
             rival.0
         );
     }

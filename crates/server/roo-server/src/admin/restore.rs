@@ -33,7 +33,7 @@ const ZXID_GAP: u32 = 100_000_000;
 pub enum RestoreError {
     #[error("the snapshot is unusable at byte {offset}: {what}")]
     Unusable { offset: u64, what: String },
-    #[error("the snapshot doesn't say its last zxid: it must be from ZooKeeper 3.9 or later")]
+    #[error("the snapshot doesn't record its last zxid: it must be from ZooKeeper 3.9 or later")]
     NoZxid,
     #[error("there is no space on the disk for the restored data: it needs {0} MB")]
     NoSpace(u64),

@@ -335,7 +335,7 @@ impl<'a> Round<'a> {
         let usage = &tenant.usage;
         usage.delayed.fetch_add(1, Ordering::Relaxed);
         usage.delayed_ms.fetch_add(wait_ms, Ordering::Relaxed);
-        self.warn(conn, tenant, "slowed down a client", limit);
+        self.warn(conn, tenant, "throttled a client", limit);
         let until = now.after(Duration::from_millis(wait_ms));
         conn.delayed_until = Some(until);
         self.delays
@@ -485,7 +485,7 @@ impl<'a> Round<'a> {
                 client = %conn.peer,
                 session = %conn.session,
                 user,
-                "{what}: {} may have {name}={value}",
+                "{what}: {} is limited to {name}={value}",
                 tenant.name.escape_debug()
             );
         }

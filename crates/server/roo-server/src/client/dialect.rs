@@ -28,11 +28,11 @@ const XID_MASK: i64 = i32::MAX as i64;
 /// A client's violation of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Violation {
-    #[error("a compressed block is damaged, or larger than ClickHouse makes them")]
+    #[error("a compressed block is damaged, or exceeds ClickHouse's maximum block size")]
     Block,
     #[error("a request is too short or too long")]
     Length,
-    #[error("the tracing data behind a request is invalid")]
+    #[error("the tracing data after a request is invalid")]
     Trace,
 }
 

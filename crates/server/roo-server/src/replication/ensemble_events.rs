@@ -100,7 +100,7 @@ fn cause_of_loss(
         },
         Role::Learning { leader, .. } => match (leader.0, close) {
             (id, Some(CloseReason::Reconfigured)) => (
-                format!("server {id} handed over, or changed the members"),
+                format!("server {id} transferred leadership or changed the membership"),
                 true,
             ),
             (id, Some(CloseReason::Silent)) => (format!("server {id} stopped answering"), false),
@@ -108,7 +108,7 @@ fn cause_of_loss(
                 (format!("the connection to server {id} was closed"), false)
             }
             (id, Some(why)) => (
-                format!("this server left server {id}, because {why}"),
+                format!("this server stopped following server {id}, because {why}"),
                 false,
             ),
         },

@@ -65,8 +65,9 @@ pub(crate) fn check_mailbox(shared: &Arc<Shared>) {
 
 /// Asks all servers what they have. Forces the recovery if that leads to the accepted plan.
 fn coordinate(shared: &Shared, accepted: Option<&Answers>) -> Result<Answers, String> {
-    let answers = collect_answers(shared)
-        .ok_or("the server takes no part in its ensemble: `roo status` and its log say why")?;
+    let answers = collect_answers(shared).ok_or(
+        "the server isn't participating in its ensemble: `roo status` and its log say why",
+    )?;
     let Some(accepted) = accepted else {
         return Ok(answers);
     };

@@ -84,7 +84,7 @@ impl SliceChannel {
             None => false,
         };
         if !sent {
-            tracing::debug!(?link, "a slice of a snapshot that nobody waits for");
+            tracing::debug!(?link, "an unexpected snapshot chunk");
         }
     }
 }

@@ -258,19 +258,19 @@ impl ReplicaMetrics {
         }
         if why == CloseReason::LostCommits {
             tracing::error!(
-                "{} lacks writes that this server has, and that may have been acknowledged: \
-                 they were lost while \
-                 this server was away. It takes the leader's data, and keeps its own files aside",
+                "{} lacks writes that this server has, and that may have been acknowledged: they \
+                 were lost while this server was offline. This server copies the leader's data, \
+                 and moves its own files aside",
                 self.peer_name(link)
             );
             return;
         }
         let Some(advice) = why.epoch_advice() else {
-            return tracing::info!("closed the link to {}: {why}", self.peer_name(link));
+            return tracing::info!("closed the connection to {}: {why}", self.peer_name(link));
         };
         if self.epoch_conflict_warning.is_due(self.clock.now()) {
             tracing::warn!(
-                "closed the link to {}: {why}; {advice}",
+                "closed the connection to {}: {why}; {advice}",
                 self.peer_name(link)
             );
         }

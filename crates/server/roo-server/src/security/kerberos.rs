@@ -76,7 +76,7 @@ impl KeytabFile {
                 if let (Some(kerberos), Some(keys)) = (server.kerberos(), self.new_keys()) {
                     kerberos.acceptor.set_keys(keys);
                     let file = self.login.keytab.display();
-                    tracing::info!(%file, "read the changed keytab");
+                    tracing::info!(%file, "reloaded the keytab");
                 }
             }
         })?;
@@ -90,7 +90,7 @@ impl KeytabFile {
             return None;
         }
         read_keytab(&self.login.keytab, &self.login.principal)
-            .inspect_err(|error| tracing::error!(%error, "the changed keytab isn't used"))
+            .inspect_err(|error| tracing::error!(%error, "cannot reload the keytab"))
             .ok()
     }
 

@@ -97,7 +97,7 @@ impl BackupThread {
         if self.config.backup.has_low_priority
             && let Err(error) = roo_os::process::lower_thread_priority()
         {
-            tracing::debug!(%error, "the backup has the same priority as clients");
+            tracing::debug!(%error, "cannot lower the priority of the backup thread");
         }
         let mut builder = Builder::new_current_thread();
         builder.thread_keep_alive(limits::THREAD_KEEP_ALIVE);
@@ -140,7 +140,7 @@ impl BackupThread {
 
     fn on_success(&self, location: &Location, upload: &mut UploadState) {
         if upload.failures > 0 {
-            tracing::info!("changes are saved in {location} again");
+            tracing::info!("the continuous backup to {location} has resumed");
         }
         upload.failures = 0;
         upload.failure_warning.reset();
@@ -161,7 +161,7 @@ impl BackupThread {
             *failure = Some(Failure { since, why });
         }
         if upload.failure_warning.is_due(now) {
-            tracing::warn!("changes aren't saved at the moment: {error}");
+            tracing::warn!("the continuous backup is failing: {error}");
         }
         let wait = self.config.backup.interval * upload.failures.min(BACKUP_MAX_BACKOFF);
         wait.min(BACKUP_RETRY).max(self.config.backup.interval)
@@ -208,9 +208,9 @@ impl BackupThread {
             return Err(UploadError::from(StoreError::Layout {
                 path: self.config.data_dir.clone(),
                 what: format!("this data was copied from the ensemble whose backup is {location}"),
-                advice:
-                    "set backup.url to another place; the existing backup can still be restored"
-                        .into(),
+                advice: "set backup.url to another location; the existing backup can still be \
+                     restored"
+                    .into(),
             }));
         }
         let was_used = cluster.backup == name;

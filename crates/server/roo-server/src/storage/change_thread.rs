@@ -116,7 +116,7 @@ impl ChangeThread {
             return None;
         }
         if segment.contents.is_none() {
-            self.warn("the disk is too slow for the data of all changes");
+            self.warn("the disk can't keep up with the write rate");
         }
         let (now, newest) = (
             self.shared.clock.now(),

@@ -153,7 +153,7 @@ fn receive(
     loop {
         let Ok(SlicePart { part, permit }) = timer.exclude(|| slices.recv()) else {
             return Err(ReceiveError::Peer(format!(
-                "the connection broke after {received} bytes"
+                "the connection was lost after {received} bytes"
             )));
         };
         match part {
@@ -169,7 +169,8 @@ fn receive(
             } => {
                 if length != received || crc32 != checksum.clone().finalize() {
                     return Err(ReceiveError::Peer(format!(
-                        "received {received} of {length} bytes, or damaged ones"
+                        "the transfer is incomplete or corrupt: received {received} of {length} \
+                         bytes"
                     )));
                 }
                 return Ok(digest);

@@ -76,7 +76,8 @@ impl Purge {
             tracing::warn!(
                 logs = unsaved,
                 "old logs were removed before they were saved, to keep space free on the disk: \
-                 moments in them can't be restored. A new snapshot will continue the backup"
+                 the period that they cover can't be restored. A new snapshot will continue the \
+                 backup"
             );
         }
     }

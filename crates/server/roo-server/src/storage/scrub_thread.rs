@@ -43,7 +43,7 @@ const SCRUB_COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Why a pass has ended early.
 #[derive(Debug, Error)]
 pub(crate) enum ScrubAbort {
-    #[error("the server stops or recovers, or a leader has changed its history")]
+    #[error("the server is stopping or recovering, or a leader has changed its history")]
     Interrupted,
     #[error("the repair needs a snapshot, but {0}")]
     NoSnapshot(&'static str),

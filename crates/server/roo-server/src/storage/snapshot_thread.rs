@@ -127,7 +127,7 @@ impl SnapshotThread {
                     has_disk_space(disk, logs, limits::FREE_BYTES_TO_RESUME),
                     Ok(true)
                 ) {
-                    restart_process("there is room on the disk");
+                    restart_process("disk space is available again");
                 }
                 self.make_room();
             }
@@ -221,7 +221,8 @@ impl SnapshotThread {
             }
             Ok(None) if is_stalled && !is_scheduled => {}
             Ok(None) => tracing::info!(
-                "stopped writing a snapshot: the leader's data replaces it, or the server stops"
+                "stopped writing a snapshot: the leader's data replaces it, or the server is \
+                 stopping"
             ),
             Err(error) => self.on_write_error(&error, generation),
         }

@@ -145,7 +145,7 @@ fn a_client_that_may_not_change_every_node_can_not_administer_the_server() {
         Ok(json!({ "killed": 0 }))
     );
     let why = admin(&mut stranger, "check_access", &[("command", "client_list")]).unwrap();
-    assert_error(&why, "an ACL protects");
+    assert_error(&why, "it bypasses ACLs");
     let padded = format!("{}{:x}", "0".repeat(300), stranger.session);
     let hidden = admin(&mut owner, "client_kill", &[("session", &padded)]).unwrap();
     assert_eq!(hidden["error"], "client_kill: the arguments are too long");

@@ -323,7 +323,7 @@ fn start_errors_give_the_reason_and_advice() {
         (path("odd"), 0, "expected a file", 3),
         (path("nameless"), 0, "first line is \"me\"", 3),
         (path("damaged"), 0, replace, 3),
-        (path("cut"), 0, "is cut short", 3),
+        (path("cut"), 0, "is truncated", 3),
     ];
     for (data_dir, port, advice, code) in cases {
         let (text, exit_code) = refused(&data_dir, port);

@@ -42,7 +42,7 @@ fn advice(error: &io::Error) -> &'static str {
              program rotates the file, set audit.maxFileBytes=0"
         }
         io::ErrorKind::NotFound => "; create its directory",
-        _ => "; set audit.file to another place",
+        _ => "; set audit.file to another location",
     }
 }
 

@@ -87,12 +87,12 @@ fn errors_say_which_moments_can_be_restored() {
     let error = |moment| catalogue.plan(moment).unwrap_err().to_string();
     assert_eq!(
         error(Moment::Zxid(Zxid(35))),
-        "0x23 can't be restored from /backup: the nearest moments that can be are \
+        "0x23 can't be restored from /backup: the nearest restore points are \
          1970-01-01T00:00:03Z (zxid 0x1e) and 1970-01-01T00:00:05Z (zxid 0x32)"
     );
     assert_eq!(
         error(Moment::Time(WallTime(499))),
-        "1970-01-01T00:00:00.499Z can't be restored from /backup: the first moment that can be is \
+        "1970-01-01T00:00:00.499Z can't be restored from /backup: the earliest restore point is \
          1970-01-01T00:00:00.5Z (zxid 0x5)"
     );
     let late = error(Moment::Time(WallTime(6001)));

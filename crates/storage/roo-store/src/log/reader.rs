@@ -85,7 +85,8 @@ impl std::fmt::Display for LogWarning {
         match self {
             Self::Torn(tail) => write!(
                 f,
-                "{}: cut an unfinished record of {} bytes at byte {}, as a crash during a write leaves it",
+                "{}: truncated an unfinished record of {} bytes at byte {}, probably left by a \
+                 crash during a write",
                 tail.file.display(),
                 tail.bytes,
                 tail.offset
@@ -208,7 +209,10 @@ impl FileReader {
 
     pub(crate) fn bad_header(&self) -> StoreError {
         let what = if self.len < FILE_HEADER_LEN as u64 {
-            format!("{} bytes are fewer than the header of a log has", self.len)
+            format!(
+                "the file has only {} bytes, too few for a log header",
+                self.len
+            )
         } else {
             "the file doesn't begin with ZKLG, so it isn't a transaction log".to_owned()
         };
@@ -404,7 +408,7 @@ impl FileReader {
                 None => format!("record {zxid}"),
                 Some(_) => "the record".to_owned(),
             };
-            let what = format!("{}, yet {record} at byte {at} is sound", describe(invalid));
+            let what = format!("{}, but {record} at byte {at} is intact", describe(invalid));
             return Err(self.corrupt(what));
         }
         let torn = match invalid {
@@ -747,7 +751,7 @@ impl LogReader {
         };
         let torn = self.warnings.iter().find_map(|warning| match warning {
             LogWarning::Torn(tail) => Some(format!(
-                " ({} breaks off at byte {})",
+                " ({} is truncated at byte {})",
                 tail.file.display(),
                 tail.offset
             )),

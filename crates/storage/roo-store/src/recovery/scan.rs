@@ -303,7 +303,7 @@ impl Scan {
             || "there is no snapshot, but there are log records".into(),
             |file| {
                 format!(
-                    "there is no complete snapshot, but there are log records; {} is cut short",
+                    "there is no complete snapshot, but there are log records; {} is truncated",
                     file.path.display()
                 )
             },

@@ -81,7 +81,7 @@ impl<R: Read> SnappyReader<R> {
             let mut header = [0; 16];
             self.input.read_exact(&mut header)?;
             if !header.starts_with(&SNAPPY_MAGIC) {
-                return Err(io::Error::other("no snappy stream"));
+                return Err(io::Error::other("not a Snappy stream"));
             }
             self.has_read_header = true;
         }

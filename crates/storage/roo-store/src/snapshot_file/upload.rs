@@ -19,7 +19,7 @@ impl Read for BoundedReader {
         let count = self.input.read(buffer)?;
         let left = self.remaining_bytes.checked_sub(count as u64);
         self.remaining_bytes =
-            left.ok_or_else(|| io::Error::other("there is no memory for so much data"))?;
+            left.ok_or_else(|| io::Error::other("not enough memory for the data"))?;
         Ok(count)
     }
 }

@@ -252,5 +252,5 @@ fn full_disk(trial: &mut Trial, before: &str, _: u8, _: u8) -> Result<Vec<String
     trial.cluster.start(1)?;
     await_log(trial, before, "is full", || Ok(()))?;
     fs::remove_file(filler)?;
-    Ok(vec!["is full".into(), "the server starts again".into()])
+    Ok(vec!["is full".into(), "the server is restarting".into()])
 }

@@ -228,8 +228,8 @@ pub(super) fn recover_if_waiting(trial: &mut Trial, ids: &[u8]) -> Result<bool> 
 pub(super) fn check_alert(trial: &mut Trial, id: u8) {
     let alerts = [
         "the ensemble has lost",
-        "began independently",
-        "leads, but so does",
+        "its history is unrelated",
+        "is the leader, but so is",
     ];
     let is_alert = |text: &str| alerts.iter().any(|it| text.contains(it));
     if trial.is_ours() {

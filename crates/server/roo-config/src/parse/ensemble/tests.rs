@@ -236,16 +236,17 @@ fn errors_in_members_name_the_place_key_and_expected_value() {
 fn myid_must_exist_and_be_a_known_number() {
     let dir = TestDir::new();
     fs::remove_file(dir.path("myid")).unwrap();
-    let missing = "myid: this file is missing: write the number of this server into it \
+    let missing = "myid: this file is missing: write this server's ID to it \
                    (one of 1, 2, 3), or use --id";
     assert_eq!(dir.error(&named("")), (missing.into(), 2));
     dir.write("myid", "one\n");
-    let nonsense = "myid: the first line is \"one\", expected this server's number; write the N of \
+    let nonsense = "myid: the first line is \"one\", expected this server's ID; write the N of \
                     this server's server.N line into it";
     assert_eq!(dir.error(&named("")), (nonsense.into(), 2));
     dir.write("myid", "4\n");
-    let unknown = "myid: server 4 isn't one of 1, 2, 3: correct the number, or add a server.4 line \
-                   to the configuration of every server; if this server was removed, leave it stopped";
+    let unknown = "myid: server 4 isn't one of 1, 2, 3: correct the ID, or add a server.4 line \
+                   to the configuration of every server; if this server was removed, leave it \
+                   stopped";
     assert_eq!(dir.error(&named("")), (unknown.into(), 1));
     fs::remove_file(dir.path("myid")).unwrap();
     fs::create_dir(dir.path("myid")).unwrap();
@@ -300,12 +301,12 @@ fn an_observer_needs_no_line() {
 fn suspicious_ensembles_cause_warnings() {
     let dir = TestDir::new();
     let warnings = |lines: &str| dir.parsed(&named(lines)).1;
-    let even = "4 servers vote: they tolerate no more failures than 3";
+    let even = "4 voting servers tolerate no more failures than 3";
     assert_eq!(warnings("server.4=d:1:2"), [even]);
     let role = "zoo.cfg:7: peerType is ignored, because server.1 says otherwise";
     assert_eq!(warnings("peerType=observer"), [role]);
     let two = "server.1=a:1:2\nserver.2=b:1:2\n";
-    let few = "2 servers vote: the ensemble stops when one fails; 3 tolerate one failure";
+    let few = "only 2 voting servers: the ensemble stops when one fails; 3 tolerate one failure";
     assert_eq!(dir.parsed(&format!("{two}{LIMITS}")).1, [few]);
     let copied = "server.2 and server.5 have the same address, b:2888: correct one of the lines";
     assert_eq!(warnings("server.4=d:1:2\nserver.5=b:2888:9"), [copied]);
@@ -478,7 +479,8 @@ fn contradictory_arguments_are_refused() {
     let cases = [
         (
             ["id=9", peers],
-            "-Did: id=9: server 9 isn't one of 1, 2, 3: correct the number, or add a server.9 line to the configuration of every server; if this server was removed, leave it stopped",
+            "-Did: id=9: server 9 isn't one of 1, 2, 3: correct the ID, or add a server.9 line \
+             to the configuration of every server; if this server was removed, leave it stopped",
         ),
         (
             ["id=1", "peers=a:2888"],

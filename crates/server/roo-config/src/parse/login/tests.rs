@@ -110,14 +110,15 @@ fn enforced_schemes_must_be_there() {
         ),
         (
             "enforce.auth.schemes=sasl\nenforce.auth.enabled=true",
-            "zoo.cfg:2: enforce.auth.schemes=sasl: expected schemes that the server has: digest, ip \
+            "zoo.cfg:2: enforce.auth.schemes=sasl: expected schemes that are enabled: digest, ip \
              (for sasl, set \
              authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider)",
         ),
         (
             "enforce.auth.enabled=true",
-            "zoo.cfg: enforce.auth.schemes: expected schemes that the server has: digest, ip (for \
-             sasl, set authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider)",
+            "zoo.cfg: enforce.auth.schemes: expected schemes that are enabled: digest, ip (for \
+             sasl, set \
+             authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider)",
         ),
     ] {
         let error = parsed(lines).0.unwrap_err();
@@ -146,7 +147,7 @@ fn half_a_configuration_is_a_warning() {
         ),
         (
             FILE.to_owned(),
-            "clients that log in with SASL get no access to nodes by their names: set \
+            "clients that log in with SASL won't match sasl ACL entries: set \
              authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
         ),
         (

@@ -60,8 +60,8 @@ fn a_misspelled_security_key_stops_the_start_too() {
     }
     assert!(parsed("enforce.auth.enable=false").0.is_ok());
     let text = parsed("audit.enabled=true").0.unwrap_err().to_string();
-    let expected = "zoo.cfg:2: audit.enabled=true: this key is unknown; did you mean audit.enable? \
-                    The server doesn't start without a protection that it may ask for. Correct the \
+    let expected = "zoo.cfg:2: audit.enabled=true: this key is unknown; did you mean \
+                    audit.enable? Ignoring it could leave the server unprotected. Correct the \
                     key, or accept the risk with insecure.ignoreSecurityKeys=audit.enabled";
     assert_eq!(text, expected);
 }

@@ -64,7 +64,7 @@ const SETUPS: &[(&str, &str, Expectation)] = &[
         "standaloneEnabled=false\nreconfigEnabled=true\nskipACL=yes\ncommitLogCount=500\n\
          metricsProvider.httpPort=7000\ndynamicConfigFile=/data/zoo.cfg.dynamic\n\
          initLimit=10\nsyncLimit=2\n",
-        Starts(&["1 server votes"]),
+        Starts(&["only 1 voting server"]),
     ),
     (
         "a job file that means yes",

@@ -139,7 +139,7 @@ impl Call {
                 self.state.app.count(|it| &it.admin_request_size);
                 invalid("it's too long")
             }
-            _ => invalid("it hasn't arrived in time"),
+            _ => invalid("timed out reading the body"),
         })?;
         serde_json::from_slice(&body).map_err(|error| invalid(&error.to_string()))
     }

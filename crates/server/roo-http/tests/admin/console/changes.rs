@@ -357,7 +357,7 @@ fn a_snapshot_needs_permission_to_read_every_node() {
     assert_eq!(created.status, 201);
     let refused = browser(&server).post("backups/save", &json!({}));
     assert_eq!(refused.status, 403);
-    assert!(refused.text().contains("an ACL protects"));
+    assert!(refused.text().contains("it bypasses ACLs"));
 }
 
 #[test]

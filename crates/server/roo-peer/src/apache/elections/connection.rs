@@ -106,7 +106,7 @@ impl Connection {
         };
         if let Err(error) = end {
             let peer = self.peer.0;
-            tracing::debug!("the election connection with server {peer} broke: {error}");
+            tracing::debug!("the election connection with server {peer} failed: {error}");
         }
         self.ended.cancel();
         self.shared.kinds.forget_ended(self.peer);

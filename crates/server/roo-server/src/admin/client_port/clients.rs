@@ -15,7 +15,7 @@ use crate::shared::io_handle::{ConnectionKey, OutboxItem};
 pub(in crate::admin) fn list(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let shared = &*context.admin.shared;
     let after = call.arguments.get("after").map(str::parse).transpose();
-    let after = after.map_err(|_| "after: not a connection of an earlier answer")?;
+    let after = after.map_err(|_| "after: expected a connection from an earlier response")?;
     let (connections, next) = page(ConnectionInfo::all(shared).map(|it| (it.id, it)), after);
     let clients = connections.iter().map(|(_, it)| describe(shared, it));
     Reply::json(&Clients {
@@ -78,12 +78,7 @@ enum ClientFilter {
 impl ClientFilter {
     fn parse(text: &str) -> Result<Self, String> {
         let connection = text.parse().map(Self::Connection);
-        let parse_error = |_| {
-            format!(
-                "{}: not an address, or an address and a port",
-                text.escape_debug()
-            )
-        };
+        let parse_error = |_| format!("{}: expected IP or IP:PORT", text.escape_debug());
         connection
             .or_else(|_| text.parse().map(Self::Machine))
             .map_err(parse_error)

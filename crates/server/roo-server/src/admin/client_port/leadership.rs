@@ -32,7 +32,7 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
     let mut targets = handover::candidates(&admin.shared, &zab);
     if let Some(text) = call.arguments.get("to") {
         let id = text.parse().map(ServerId);
-        let id = id.map_err(|_| format!("{}: not a server's id", text.escape_debug()))?;
+        let id = id.map_err(|_| format!("{}: not a valid server ID", text.escape_debug()))?;
         let ensemble = admin.shared.ensemble.active.lock().clone();
         if !ensemble.members.contains_key(&id) {
             return Err(format!("there is no server {}", id.0));

@@ -52,7 +52,7 @@ pub(in crate::admin) fn change(context: &mut Context, call: &Call) -> Result<Rep
 
 fn parse_id(text: &str) -> Result<ServerId, String> {
     let id = text.parse().ok().filter(|id| *id >= 0).map(ServerId);
-    id.ok_or_else(|| format!("{}: not a server's id", text.escape_debug()))
+    id.ok_or_else(|| format!("{}: not a valid server ID", text.escape_debug()))
 }
 
 fn parse_line(text: &str) -> Result<(ServerId, Member), String> {

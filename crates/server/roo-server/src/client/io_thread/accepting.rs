@@ -35,7 +35,7 @@ const RESERVED_DESCRIPTORS: u64 = 64;
 #[derive(Clone, Copy, Debug, Error)]
 enum ConnectionLimit {
     #[error(
-        "the server is close to its limit of open files; raise the limit (LimitNOFILE or ulimit \
+        "the server is close to its open file limit; raise the limit (LimitNOFILE or ulimit \
          -n), or set maxCnxns"
     )]
     OpenFiles,

@@ -118,8 +118,8 @@ impl Sockets {
                 if shared.memory.close_warning.is_due(shared.clock.now()) {
                     tracing::warn!(
                         peer = %conn.peer, session = %conn.session, bytes,
-                        "connections use too much memory: closed one of the client that uses most; \
-                         raise memoryLimitBytes if the machine has more"
+                        "connections use too much memory: closed a connection of the client that \
+                         uses the most; raise memoryLimitBytes if the machine has more"
                     );
                 }
             }

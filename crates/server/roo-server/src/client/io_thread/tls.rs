@@ -115,7 +115,7 @@ fn handle_tls_failure(
             log_refusal(shared, acceptor, conn, &acceptor.explain(error), now);
         }
         TlsFailure::Tls(error) => {
-            tracing::debug!(peer = %conn.peer, %error, "closed a client that violates TLS");
+            tracing::debug!(peer = %conn.peer, %error, "closed a client after a TLS protocol error");
         }
         TlsFailure::Socket(error) => {
             tracing::debug!(peer = %conn.peer, %error, "cannot read from a client");

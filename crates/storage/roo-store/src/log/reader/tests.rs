@@ -133,7 +133,7 @@ fn a_torn_end_is_harmless_only_if_the_next_file_continues() {
     let (zxids, warnings) = read_after(0, &[(1, torn.clone()), (3, log_of(&[3, 4]))]).unwrap();
     assert_eq!((zxids, warnings.len()), (vec![1, 2, 3, 4], 1));
     let message = refused(read_after(0, &[(1, torn), (4, log_of(&[4]))]));
-    assert!(message.contains("breaks off at byte"), "{message}");
+    assert!(message.contains("is truncated at byte"), "{message}");
 }
 
 #[test]
