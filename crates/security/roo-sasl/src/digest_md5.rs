@@ -55,9 +55,9 @@ impl DigestInput<'_> {
         let secret = Md5::digest(join_with_colons(&[&user, self.realm, &password]));
         let mut session = vec![secret.as_slice(), self.nonce, self.cnonce];
         session.extend(self.authzid);
-        let session = hex(&Md5::digest(join_with_colons(&session)));
+        let session = hex::encode(Md5::digest(join_with_colons(&session)));
         let value = |method: &[u8]| {
-            let request = hex(&Md5::digest(join_with_colons(&[method, self.uri])));
+            let request = hex::encode(Md5::digest(join_with_colons(&[method, self.uri])));
             let parts = [
                 session.as_bytes(),
                 self.nonce,
@@ -66,7 +66,7 @@ impl DigestInput<'_> {
                 b"auth",
                 request.as_bytes(),
             ];
-            hex(&Md5::digest(join_with_colons(&parts)))
+            hex::encode(Md5::digest(join_with_colons(&parts)))
         };
         Digests {
             client: value(b"AUTHENTICATE"),
@@ -217,10 +217,6 @@ fn encode_for_hash(text: &str) -> Vec<u8> {
 
 fn join_with_colons(parts: &[&[u8]]) -> Vec<u8> {
     parts.join(&b':')
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

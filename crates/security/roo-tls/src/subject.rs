@@ -1,7 +1,5 @@
 //! The subject of a certificate, which is the id of its owner in ACLs.
 
-use std::fmt::Write;
-
 use rustls::pki_types::CertificateDer;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
@@ -63,9 +61,10 @@ fn write_attribute(attribute: &AttributeTypeAndValue<'_>, text: &mut String) {
     }
     text.push('#');
     let tag = value.header.raw_tag().and_then(<[u8]>::first);
-    for byte in der::wrap(tag.copied().unwrap_or_default(), &[value.data]) {
-        let _ = write!(text, "{byte:02x}");
-    }
+    text.push_str(&hex::encode(der::wrap(
+        tag.copied().unwrap_or_default(),
+        &[value.data],
+    )));
 }
 
 fn write_escaped(value: &str, text: &mut String) {

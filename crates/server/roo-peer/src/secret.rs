@@ -90,8 +90,7 @@ impl Secret {
     ///
     /// If the system can't provide random numbers.
     pub fn generate() -> std::io::Result<String> {
-        let hex = nonce()?.into_iter().map(|byte| format!("{byte:02x}"));
-        Ok(hex.chain(["\n".to_owned()]).collect())
+        Ok(hex::encode(nonce()?) + "\n")
     }
 }
 

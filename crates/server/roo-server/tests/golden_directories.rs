@@ -77,10 +77,6 @@ struct Loaded {
     opened: recovery::OpenReport,
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// A node in the format of `expected.json`.
 fn node(state: &State, path: &str) -> Value {
     let tree = &state.tree;
@@ -95,7 +91,7 @@ fn node(state: &State, path: &str) -> Value {
         .collect();
     let s = tree.stat(id);
     json!({
-        "data": tree.data(id).map(hex),
+        "data": tree.data(id).map(hex::encode),
         "acl": acl,
         "stat": {
             "czxid": s.czxid, "mzxid": s.mzxid, "ctime": s.ctime, "mtime": s.mtime,
@@ -141,7 +137,7 @@ fn compare(name: &str, loaded: &Loaded, expected: &Value) {
             "{name}: {id}"
         );
         assert_eq!(
-            hex(&session_password(session)),
+            hex::encode(session_password(session)),
             expected["password"],
             "{name}: {id}"
         );

@@ -160,15 +160,7 @@ impl KeyType for Length {
 }
 
 fn from_hex(text: &str) -> Option<[u8; KEY_LEN]> {
-    let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if text.len() != 2 * KEY_LEN || !is_hex {
-        return None;
-    }
-    let mut secret = [0; KEY_LEN];
-    for (at, byte) in secret.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-    }
-    Some(secret)
+    hex::FromHex::from_hex(text).ok()
 }
 
 /// Creates a random key, in the format of [`Keys::parse`].
@@ -178,5 +170,5 @@ fn from_hex(text: &str) -> Option<[u8; KEY_LEN]> {
 pub fn generate() -> io::Result<String> {
     let mut secret = [0_u8; KEY_LEN];
     getrandom::fill(&mut secret)?;
-    Ok(secret.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(secret))
 }

@@ -182,7 +182,7 @@ pub(super) fn parents(path: &str) -> impl Iterator<Item = &str> {
 /// SHA-256 in hex.
 pub(super) fn digest(data: &[u8]) -> String {
     let digest = Sha256::digest(data);
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest)
 }
 
 /// Whether a name is ignored on both sides: hidden files, and temporary files of editors.

@@ -364,7 +364,7 @@ fn refusals_are_those_of_a_genuine_server() {
         .send(2, op_code::SASL, &token(b"username=\"bob\""))
         .unwrap();
     let refusal = client.receive().unwrap().unwrap();
-    let hex: String = refusal.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex: String = hex::encode(refusal);
     assert_eq!(hex, "000000020000000000000000ffffff8dffffffff");
     assert_eq!(client.receive().unwrap(), None);
 }
