@@ -2,6 +2,7 @@
 
 use std::io;
 
+use jiff::Timestamp;
 use roo_tls::ClientTls;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error};
@@ -134,22 +135,13 @@ fn describe_alert(alert: AlertDescription) -> String {
     }
 }
 
-/// A date in UTC, as YYYY-MM-DD. The algorithm is Howard Hinnant's `civil_from_days`.
+/// A date in UTC, as YYYY-MM-DD.
 fn format_date(time: UnixTime) -> String {
-    let days = time.as_secs() / 86_400 + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}")
+    let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
+    Timestamp::from_second(seconds)
+        .unwrap_or(Timestamp::MAX)
+        .strftime("%F")
+        .to_string()
 }
 
 #[cfg(test)]
