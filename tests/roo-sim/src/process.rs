@@ -353,7 +353,12 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         connect_retry_ms: options.connect_retry_ms,
         commit_log_count: options.commit_log_count,
         max_unsynced_bytes: 64 << 20,
-        commit_log_bytes: usize::MAX,
+        // With a few bytes, learners get single records, and soon need the log.
+        commit_log_bytes: if options.seed % 16 == 9 {
+            8
+        } else {
+            usize::MAX
+        },
         force_snapshot_sync: options.force_snapshot_sync,
         reconfig_enabled: options.reconfigurations > 0,
         last_counter: options.last_counter,

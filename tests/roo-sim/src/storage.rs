@@ -29,7 +29,7 @@ use roo_store::log::writer::LogOptions;
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use roo_zab::Event;
-use roo_zab::effect::HistoryJob;
+use roo_zab::effect::{HistoryJob, HistoryPurpose};
 use roo_zab::event::History;
 use roo_zab::message::LinkId;
 
@@ -401,6 +401,12 @@ impl Storage {
         } = job;
         let (disk, dir) = (&self.shared_disk(), &data_dir());
         let mut part = |history| done.push(JobResult::Event(Event::HistoryRead { link, history }));
+        if job.purpose == HistoryPurpose::AwaitSpace {
+            return part(History::Records {
+                records: Vec::new(),
+                end: true,
+            });
+        }
         let mut reader = if self.trusts_log {
             HistoryReader::open(disk, &dir.logs, from, upto, MAX_PAYLOAD)
         } else {

@@ -8,7 +8,6 @@ mod garbage;
 pub(crate) mod harness;
 mod hostile;
 mod leading;
-mod random;
 mod recovery;
 mod reports;
 mod slow_disks;

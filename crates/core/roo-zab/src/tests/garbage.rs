@@ -5,10 +5,10 @@ use std::vec;
 use std::vec::Vec;
 
 use bytes::Bytes;
+use fastrand::Rng;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::harness::{config, ensemble, follower_info, recovered, started};
-use super::random::Rng;
 use crate::effect::{FileEffect, HistoryJob, LinkEffect};
 use crate::event::{EpochKind, History};
 use crate::message::RecoveryStatus;
@@ -45,7 +45,7 @@ impl Victim {
         let (zab, effects) = started(config, recovered);
         let mut this = Self {
             zab,
-            rng: Rng::new(seed),
+            rng: Rng::with_seed(seed),
             now: Time(0),
             owed: Vec::new(),
             links: Vec::new(),
@@ -87,7 +87,7 @@ impl Victim {
                     link,
                     zxid: delivered,
                 },
-                Effect::InstallSnapshot { link, zxid } if self.rng.one_in(2) => {
+                Effect::InstallSnapshot { link, zxid } if self.rng.bool() => {
                     Event::SnapshotInstalled { link, zxid }
                 }
                 Effect::InstallSnapshot { link, .. } => Event::SnapshotFailed { link },
@@ -110,7 +110,7 @@ impl Victim {
 
     fn epoch(&mut self) -> u32 {
         let current = self.zab.status().epoch;
-        [0, 1, current, current + 1, u32::MAX][self.rng.roll(5)]
+        [0, 1, current, current + 1, u32::MAX][self.rng.usize(..5)]
     }
 
     fn zxid(&mut self) -> Zxid {
@@ -124,7 +124,7 @@ impl Victim {
             Zxid::new(epoch, 0),
             Zxid::new(epoch, 1),
             Zxid(-1),
-        ][self.rng.roll(6)]
+        ][self.rng.usize(..6)]
     }
 
     fn server(&mut self) -> ServerId {
@@ -135,12 +135,12 @@ impl Victim {
             ServerId(4),
             ServerId(9),
             NO_VOTE,
-        ][self.rng.roll(6)]
+        ][self.rng.usize(..6)]
     }
 
     fn ensemble(&mut self) -> Arc<roo_proto::ensemble::Ensemble> {
         let version = self.zxid().0;
-        match self.rng.roll(3) {
+        match self.rng.usize(..3) {
             0 => ensemble(0, &[1, 2, 3], &[4]),
             1 => ensemble(version, &[1, 2, 3, 4], &[]),
             _ => ensemble(version, &[1, 3], &[2]),
@@ -148,7 +148,7 @@ impl Victim {
     }
 
     fn proposal(&mut self) -> Proposal {
-        let reconfigures = self.rng.one_in(5);
+        let reconfigures = self.rng.usize(..5) == 0;
         Proposal {
             zxid: self.zxid(),
             txn: Bytes::from_static(b"x"),
@@ -157,7 +157,7 @@ impl Victim {
     }
 
     fn peer_kind(&mut self) -> PeerKind {
-        if self.rng.one_in(2) {
+        if self.rng.bool() {
             PeerKind::RooKeeper
         } else {
             PeerKind::Apache
@@ -166,11 +166,11 @@ impl Victim {
 
     fn message(&mut self) -> Message {
         let (epoch, zxid, leader) = (self.epoch(), self.zxid(), self.server());
-        match self.rng.roll(16) {
+        match self.rng.usize(..16) {
             0 => Message::FollowerInfo {
                 accepted_epoch: epoch,
-                config_version: [0, zxid.0][self.rng.roll(2)],
-                observer: self.rng.one_in(2),
+                config_version: [0, zxid.0][self.rng.usize(..2)],
+                observer: self.rng.bool(),
                 recovery_status: RecoveryStatus::Intact,
                 priority: 1,
                 configured: Some(ensemble(0, &[1, 2], &[])),
@@ -183,10 +183,10 @@ impl Victim {
                 kind: self.peer_kind(),
             },
             3 => Message::AckEpoch {
-                current_epoch: self.rng.one_in(2).then_some(epoch),
+                current_epoch: self.rng.bool().then_some(epoch),
                 last_zxid: zxid,
             },
-            4 if self.rng.one_in(4) => Message::Fetch { after: zxid },
+            4 if self.rng.usize(..4) == 0 => Message::Fetch { after: zxid },
             4 => Message::Diff { upto: zxid },
             5 => Message::Trunc { to: zxid },
             6 => Message::Snap { zxid },
@@ -203,7 +203,7 @@ impl Victim {
                 ensemble: self.ensemble(),
             },
             14 => Message::UpToDate,
-            _ => match self.rng.roll(3) {
+            _ => match self.rng.usize(..3) {
                 0 => Message::Ping {
                     round: 1,
                     zxid,
@@ -239,25 +239,25 @@ impl Victim {
                 proposed: None,
                 kind: PeerKind::Apache,
             },
-            Phase::AwaitSync => match self.rng.roll(3) {
+            Phase::AwaitSync => match self.rng.usize(..3) {
                 0 => Message::Diff { upto: last },
                 1 => Message::Trunc {
                     to: Zxid(last.0 - 1),
                 },
                 _ => Message::Snap { zxid: last },
             },
-            Phase::Syncing if self.rng.one_in(2) => Message::NewLeader {
+            Phase::Syncing if self.rng.bool() => Message::NewLeader {
                 epoch,
                 ensemble: self.ensemble(),
             },
-            Phase::AwaitUpToDate if self.rng.one_in(2) => Message::UpToDate,
+            Phase::AwaitUpToDate if self.rng.bool() => Message::UpToDate,
             Phase::AwaitEpochQuorum | Phase::AwaitAcceptedEpoch => follower_info(1),
             Phase::AwaitAckEpochQuorum => Message::AckEpoch {
                 current_epoch: Some(1),
                 last_zxid: Zxid::new(1, 1),
             },
             Phase::AwaitSyncQuorum | Phase::Broadcasting => {
-                let zxid = [Zxid::new(epoch, 0), last][self.rng.roll(2)];
+                let zxid = [Zxid::new(epoch, 0), last][self.rng.usize(..2)];
                 Message::Ack { zxid }
             }
             Phase::AwaitDurable
@@ -271,7 +271,7 @@ impl Victim {
             | Phase::Syncing
             | Phase::AwaitHistory
             | Phase::AwaitUpToDate
-            | Phase::Following => match self.rng.roll(2) {
+            | Phase::Following => match self.rng.usize(..2) {
                 0 => Message::Commit { zxid: last },
                 _ => Message::Proposal(next.into()),
             },
@@ -293,8 +293,8 @@ impl Victim {
                 zxid: self.zxid(),
                 leader: self.server(),
             },
-            round: [round, round, round.saturating_add(1), u64::MAX][self.rng.roll(4)],
-            state: states[self.rng.roll(5)],
+            round: [round, round, round.saturating_add(1), u64::MAX][self.rng.usize(..4)],
+            state: states[self.rng.usize(..5)],
             ensemble: self.ensemble(),
             highest_known_position: None,
             witnessed: Zxid::ZERO,
@@ -304,29 +304,29 @@ impl Victim {
 
     fn step(&mut self) {
         self.now.0 += 1;
-        match self.rng.roll(8) {
+        match self.rng.usize(..8) {
             0 | 1 if !self.owed.is_empty() => {
                 let event = self.owed.remove(0);
                 self.handle(event);
             }
-            0 if self.rng.one_in(4) => {
+            0 if self.rng.usize(..4) == 0 => {
                 self.accepted += 2;
                 let link = LinkId(self.accepted);
                 self.links.push(link);
                 let peer = self.server();
                 self.handle(Event::LinkAccepted { link, peer });
             }
-            1 if self.rng.one_in(4) => {
+            1 if self.rng.usize(..4) == 0 => {
                 if let Some(at) = self.zab.next_deadline() {
                     self.now = self.now.max(at);
                     self.handle(Event::DeadlineReached);
                 }
             }
-            2 if self.rng.one_in(2) => {
+            2 if self.rng.bool() => {
                 let (from, notification) = (self.server(), self.notification());
                 self.handle(Event::Notified { from, notification });
             }
-            4 if self.rng.one_in(4) => {
+            4 if self.rng.usize(..4) == 0 => {
                 let link = LinkId(1 + self.accepted);
                 self.handle(Event::LinkClosed { link });
             }
@@ -346,12 +346,12 @@ impl Victim {
                 let recent = self.links.iter().rev().take(3).copied();
                 let Some(link) = recent
                     .collect::<Vec<_>>()
-                    .get(self.rng.roll(known.max(1)))
+                    .get(self.rng.usize(..known.max(1)))
                     .copied()
                 else {
                     return;
                 };
-                let message = if self.rng.one_in(8) {
+                let message = if self.rng.usize(..8) == 0 {
                     self.message()
                 } else {
                     self.fitting()
