@@ -2,36 +2,29 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// An xorshift generator.
+/// The choices that tests make at random.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct Random(fastrand::Rng);
 
 impl Random {
     /// Starts the sequence of this seed.
     pub const fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+        Self(fastrand::Rng::with_seed(seed))
     }
 
     /// Returns a second generator with an independent sequence.
     pub fn branch(&mut self) -> Self {
-        Self::new(self.next())
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
+        Self(self.0.fork())
     }
 
     /// A number below `n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: usize) -> usize {
-        usize::try_from((self.next() >> 20) % n.max(1) as u64).unwrap_or(0)
+        self.0.usize(..n.max(1))
     }
 
     /// A number from `low` up to but excluding `high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        low + (self.next() >> 20) % (high - low).max(1)
+        low + self.0.u64(..(high - low).max(1))
     }
 
     /// True with a probability of 1 in `n`.
@@ -46,9 +39,7 @@ impl Random {
 
     /// Shuffles a list.
     pub fn shuffle<T>(&mut self, list: &mut [T]) {
-        for last in (1..list.len()).rev() {
-            list.swap(last, self.below(last + 1));
-        }
+        self.0.shuffle(list);
     }
 }
 

@@ -1,11 +1,11 @@
 //! Chooses the keys of requests: uniformly, or with the skewed distributions of the Yahoo! Cloud
 //! Serving Benchmark (YCSB).
 
+use fastrand::Rng;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
-
-use super::random::Random;
 
 /// How often each key is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,11 +71,11 @@ impl<'k> KeyChooser<'k> {
     }
 
     /// A key to read or update.
-    pub(super) fn choose(&mut self, random: &mut Random) -> u32 {
+    pub(super) fn choose(&mut self, random: &mut Rng) -> u32 {
         let count = self.keys.count.load(Ordering::Relaxed);
         let ranks = u64::from(count);
         let key = match self.keys.distribution {
-            Distribution::Uniform => return random.below(count),
+            Distribution::Uniform => return random.u32(..count),
             Distribution::ScrambledZipf => scramble(self.zipf.draw(random)) % ranks,
             Distribution::Latest => {
                 if self.zipf.ranks != ranks {
@@ -142,8 +142,8 @@ impl Zipf {
 
     /// A rank; 0 is the most frequent one.
     #[expect(clippy::cast_possible_truncation, reason = "it rounds down")]
-    fn draw(&self, random: &mut Random) -> u64 {
-        let fraction = random.fraction();
+    fn draw(&self, random: &mut Rng) -> u64 {
+        let fraction = random.f64();
         let weight = fraction * self.total;
         if weight < FIRST_TWO_RANKS_WEIGHT {
             return u64::from(weight >= 1.0);
@@ -168,7 +168,7 @@ mod tests {
     /// How often each key is chosen in 20,000 draws.
     fn frequencies(distribution: Distribution, count: u32) -> Vec<u32> {
         let keys = Keys::new(distribution, count);
-        let (mut chooser, mut random) = (KeyChooser::new(&keys), Random::new(1));
+        let (mut chooser, mut random) = (KeyChooser::new(&keys), Rng::with_seed(1));
         let mut chosen = vec![0; count as usize];
         for _ in 0..20_000 {
             chosen[chooser.choose(&mut random) as usize] += 1;
@@ -211,7 +211,7 @@ mod tests {
     fn a_key_is_chosen_only_after_all_inserts_up_to_it() {
         let keys = Keys::new(Distribution::Latest, 5);
         let (mut slow, mut fast) = (KeyChooser::new(&keys), KeyChooser::new(&keys));
-        let mut random = Random::new(1);
+        let mut random = Rng::with_seed(1);
         let mut newest = |it: &mut KeyChooser<'_>| (0..100).map(|_| it.choose(&mut random)).max();
         assert_eq!([slow.start_insert(), fast.start_insert()], [5, 6]);
         fast.finish_insert();

@@ -12,7 +12,7 @@
 //!
 //! - `options`: the command line
 //! - `workload`: which requests are sent
-//! - `keys` and `random`: to which nodes
+//! - `keys`: to which nodes
 //! - `worker`: when they are sent
 //! - `connection`, `wire` and `tls`: how they are sent
 //! - `sessions`: opens, keeps and closes many sessions
@@ -58,7 +58,6 @@ mod keys;
 mod null_server;
 mod options;
 mod process;
-mod random;
 mod report;
 mod sessions;
 mod setup;

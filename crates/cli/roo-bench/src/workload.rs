@@ -7,9 +7,9 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use clap::ValueEnum;
+use fastrand::Rng;
 
 use super::keys::{Distribution, KeyChooser, Keys};
-use super::random::Random;
 use super::wire::{Mode, Template, Watch, op};
 
 /// A kind of load, by the name known in the field where there is one.
@@ -395,8 +395,8 @@ fn multi_with_create(key: &str, created: &str, sizes: &[usize], ops: usize) -> M
 
 /// Incompressible bytes, so that no lower layer can benefit from compression.
 pub(super) fn value(size: usize) -> Vec<u8> {
-    let mut random = Random::new(size as u64);
-    (0..size).map(|_| random.next().to_le_bytes()[7]).collect()
+    let mut random = Rng::with_seed(size as u64);
+    (0..size).map(|_| random.u8(..)).collect()
 }
 
 /// Generates the requests of one connection.
@@ -404,7 +404,7 @@ pub(super) fn value(size: usize) -> Vec<u8> {
 pub(super) struct RequestGenerator<'p> {
     plan: &'p Plan,
     connection: u32,
-    random: Random,
+    random: Rng,
     pub(super) keys: KeyChooser<'p>,
     total_weight: u32,
     created: u32,
@@ -417,7 +417,7 @@ pub(super) struct RequestGenerator<'p> {
 impl<'p> RequestGenerator<'p> {
     pub(super) fn new(plan: &'p Plan, connection: u32) -> Self {
         let total_weight = plan.mix.iter().map(|(weight, _)| weight).sum();
-        let random = Random::new(u64::from(connection));
+        let random = Rng::with_seed(u64::from(connection));
         Self {
             plan,
             connection,
@@ -452,19 +452,23 @@ impl<'p> RequestGenerator<'p> {
             Action::Exists => frames.exists.push(out, xid, &[self.key()]),
             Action::List => frames.list.push(out, xid, &[]),
             Action::Set => {
-                let frame = self.random.pick(&frames.set);
+                let frame = &frames.set[self.random.usize(..frames.set.len())];
                 frame.push(out, xid, &[self.key()]);
             }
             Action::Create | Action::Churn => {
                 let number = self.next_node_number();
-                self.random
-                    .pick(&frames.create)
-                    .push(out, xid, &[self.connection, number]);
+                frames.create[self.random.usize(..frames.create.len())].push(
+                    out,
+                    xid,
+                    &[self.connection, number],
+                );
             }
             Action::CreateSequential => {
-                self.random
-                    .pick(&frames.sequential)
-                    .push(out, xid, &[self.connection]);
+                frames.sequential[self.random.usize(..frames.sequential.len())].push(
+                    out,
+                    xid,
+                    &[self.connection],
+                );
             }
             Action::Delete | Action::AsyncDelete => {
                 frames
@@ -475,7 +479,7 @@ impl<'p> RequestGenerator<'p> {
             Action::Multi => self.push_multi(out, xid),
             Action::Count => frames.count.push(out, xid, &[]),
             Action::Fill => {
-                let frame = self.random.pick(&frames.create);
+                let frame = &frames.create[self.random.usize(..frames.create.len())];
                 self.push_numbered(frame, out, xid);
             }
             Action::Drain => self.push_numbered(&frames.delete, out, xid),
@@ -499,7 +503,7 @@ impl<'p> RequestGenerator<'p> {
     }
 
     fn push_multi(&mut self, out: &mut Vec<u8>, xid: i32) {
-        let multi = self.random.pick(&self.plan.frames.multi);
+        let multi = &self.plan.frames.multi[self.random.usize(..self.plan.frames.multi.len())];
         let mut numbers = std::mem::take(&mut self.numbers);
         numbers.clear();
         for placeholder in &multi.placeholders {
@@ -515,7 +519,7 @@ impl<'p> RequestGenerator<'p> {
     }
 
     fn draw_action(&mut self) -> Action {
-        let mut remaining = self.random.below(self.total_weight);
+        let mut remaining = self.random.u32(..self.total_weight);
         for &(weight, action) in &self.plan.mix {
             if remaining < weight {
                 return action;

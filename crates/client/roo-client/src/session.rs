@@ -21,6 +21,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use fastrand::Rng;
 use roo_proto::connect::PASSWORD_SIZE;
 use roo_proto::ids::{SessionId, Time, Zxid};
 
@@ -452,7 +453,7 @@ impl Session {
             connecting: Connecting::new(now.after(options.first_connection_wait)),
             is_known_to_quorum: credentials.is_some(),
             options,
-            rng: Rng(seed),
+            rng: Rng::with_seed(seed),
             phase: Phase::AwaitAddresses,
             status,
             next_link: 0,
@@ -600,35 +601,6 @@ impl Session {
         if self.status.state != state {
             self.status.state = state;
             self.publish_status(effects);
-        }
-    }
-}
-
-/// SplitMix64. It's only for the order of servers and the lengths of pauses, not for secrets.
-#[derive(Clone, Debug)]
-struct Rng(u64);
-
-impl Rng {
-    const fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    /// Returns a number from 0 to `max`, inclusive.
-    const fn up_to(&mut self, max: u64) -> u64 {
-        match max.checked_add(1) {
-            Some(n) => self.next() % n,
-            None => self.next(),
-        }
-    }
-
-    fn shuffle<T>(&mut self, list: &mut [T]) {
-        for at in (1..list.len()).rev() {
-            let other = usize::try_from(self.up_to(at as u64)).unwrap_or(0);
-            list.swap(at, other);
         }
     }
 }

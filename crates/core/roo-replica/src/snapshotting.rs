@@ -11,8 +11,7 @@ const MAX_LOGS: usize = 3;
 pub(crate) struct SnapshotSchedule {
     count_limit: u64,
     bytes_limit: u64,
-    /// The state of the random number generator.
-    random: u64,
+    random: fastrand::Rng,
     /// The number of records in this interval.
     count: u64,
     /// The number of bytes in this interval.
@@ -50,7 +49,7 @@ impl SnapshotSchedule {
         let mut this = Self {
             count_limit: count_limit.max(2),
             bytes_limit,
-            random: seed | 1,
+            random: fastrand::Rng::with_seed(seed),
             count: 0,
             bytes: 0,
             count_due: 0,
@@ -98,12 +97,9 @@ impl SnapshotSchedule {
         self.bytes_due = self.bytes_limit / 2 + self.random_below(self.bytes_limit / 2);
     }
 
-    /// A random number below `n` (0 if `n` is 0), from xorshift64.
+    /// A random number below `n`, or 0 if `n` is 0.
     fn random_below(&mut self, n: u64) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        if n == 0 { 0 } else { self.random % n }
+        self.random.u64(..n.max(1))
     }
 
     /// Counts records. Returns true if they end an interval, so that a snapshot may be due.
@@ -179,7 +175,7 @@ impl SnapshotSchedule {
         let covered = core::mem::take(&mut self.covered);
         if is_written {
             self.logged -= covered;
-            self.jitter = self.random;
+            self.jitter = self.random.u64(..);
         }
         self.is_running = false;
         core::mem::take(&mut self.is_outdated)

@@ -142,7 +142,7 @@ impl Session {
             pause = pause.min(self.status.timeout / 6);
         }
         let max_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-        let pause = Duration::from_millis(max_ms - self.rng.up_to(max_ms / 2));
+        let pause = Duration::from_millis(max_ms - self.rng.u64(..=max_ms / 2));
         self.phase = Phase::AwaitBackOff {
             until: now.after(pause),
         };
@@ -390,7 +390,7 @@ impl Session {
         self.next_probe = None;
         self.status.server = None;
         let first = u64::try_from(self.options.back_off.first.as_millis()).unwrap_or(0);
-        let pause = Duration::from_millis(self.rng.up_to(first));
+        let pause = Duration::from_millis(self.rng.u64(..=first));
         self.phase = Phase::AwaitBackOff {
             until: now.after(pause),
         };

@@ -52,7 +52,7 @@ impl Round<'_> {
             // sampling), which is unbiased.
             each_target(op, body, self.config.max_record_bytes(), &mut |path| {
                 count += 1.0;
-                if random.fraction() * count <= 1.0 {
+                if random.f64() * count <= 1.0 {
                     chosen = source(conn.session, path);
                 }
             });

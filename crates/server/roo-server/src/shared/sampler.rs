@@ -7,6 +7,7 @@
 
 use std::ops::AddAssign;
 
+use fastrand::Rng;
 use roo_proto::ids::SessionId;
 use serde::{Deserialize, Serialize};
 
@@ -145,7 +146,7 @@ impl RequestSampler {
         let mut strides = 0;
         while self.skip < weight {
             // A fixed step could always hit the same request of a client's loop.
-            self.skip += (self.stride as f64 * (0.5 + self.samples.random.fraction())) as usize;
+            self.skip += (self.stride as f64 * (0.5 + self.samples.random.f64())) as usize;
             strides += self.stride;
         }
         self.skip -= weight;
@@ -186,7 +187,7 @@ pub struct Sampler<K> {
     capacity: usize,
     /// The highest priority that was dropped.
     threshold: f64,
-    random: Random,
+    random: Rng,
 }
 
 impl<K> Sampler<K> {
@@ -196,14 +197,14 @@ impl<K> Sampler<K> {
             kept: Vec::new(),
             capacity,
             threshold: 0.0,
-            random: Random(seed),
+            random: Rng::with_seed(seed),
         }
     }
 
     /// Offers an item. `key` is only called if it's kept.
     #[inline]
-    pub fn offer(&mut self, load: Load, key: impl FnOnce(&mut Random) -> K) {
-        let (weight, fraction) = (load.weight(), self.random.fraction());
+    pub fn offer(&mut self, load: Load, key: impl FnOnce(&mut Rng) -> K) {
+        let (weight, fraction) = (load.weight(), 1.0 - self.random.f64());
         if weight > self.threshold * fraction {
             let key = key(&mut self.random);
             self.keep(weight / fraction, key, load);
@@ -228,21 +229,6 @@ impl<K> Sampler<K> {
             (key, load.times((self.threshold / load.weight()).max(1.0)))
         };
         self.kept.into_iter().map(scaled)
-    }
-}
-
-/// The generator `SplitMix64`.
-#[derive(Debug)]
-pub struct Random(u64);
-
-impl Random {
-    /// A number above 0, up to 1.
-    #[inline]
-    pub fn fraction(&mut self) -> f64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed >> 32) + 1) as f64 / (1_u64 << 32) as f64
     }
 }
 

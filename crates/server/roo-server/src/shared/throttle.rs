@@ -21,7 +21,7 @@ pub(crate) struct Throttle {
     last_refill: Time,
     last_adjustment: Time,
     drop_chance: f64,
-    rng_state: u64,
+    rng: fastrand::Rng,
 }
 
 impl Throttle {
@@ -42,7 +42,7 @@ impl Throttle {
             last_refill: now,
             last_adjustment: now,
             drop_chance: 0.0,
-            rng_state: random() | 1,
+            rng: fastrand::Rng::with_seed(random()),
         }
     }
 
@@ -66,7 +66,7 @@ impl Throttle {
         self.refill(now);
         if let Some(freeze_time_ms) = self.settings.freeze_time_ms {
             self.adjust_drop_chance(now, freeze_time_ms);
-            if self.next_random() < self.drop_chance {
+            if self.rng.f64() < self.drop_chance {
                 return false;
             }
         }
@@ -103,14 +103,6 @@ impl Throttle {
         } else if as_f64(self.deficit()) <= nearly_full {
             self.drop_chance = (self.drop_chance - self.settings.drop_decrease).max(0.0);
         }
-    }
-
-    /// A random number from 0 up to 1. Source: xorshift64 of Marsaglia, 2003.
-    fn next_random(&mut self) -> f64 {
-        self.rng_state ^= self.rng_state << 13;
-        self.rng_state ^= self.rng_state >> 7;
-        self.rng_state ^= self.rng_state << 17;
-        as_f64(self.rng_state >> 11) / as_f64(1 << 53)
     }
 }
 
@@ -183,12 +175,5 @@ mod tests {
         // The bucket is full again, so handshakes are only refused at random.
         throttle.admit(Time(5_000), false);
         assert!((throttle.drop_chance() - 0.75).abs() < f64::EPSILON);
-    }
-
-    #[test]
-    fn the_random_numbers_are_uniform() {
-        let mut throttle = Throttle::new(bucket(1, 1), Time(7));
-        let low = (0..10_000).filter(|_| throttle.next_random() < 0.3).count();
-        assert!((2_500..3_500).contains(&low), "{low} of 10000 below 0.3");
     }
 }

@@ -121,13 +121,8 @@ pub(crate) fn crash_at_every_step<T: Default>(
         let mut noted = T::default();
         let outcome = work(&failing, &mut noted);
         let some_sectors = disk.after_kill();
-        let mut random = step;
-        some_sectors.crash(&mut |below| {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            usize::try_from(random >> 48).unwrap() % below
-        });
+        let mut random = fastrand::Rng::with_seed(step);
+        some_sectors.crash(&mut |below| random.usize(..below));
         let [lost, kept] = [Crash::Lost, Crash::Kept].map(|crash| disk.after_crash(crash));
         for (name, disk) in [("lost", lost), ("kept", kept), ("mixed", some_sectors)] {
             // Shown if the test fails.

@@ -191,7 +191,7 @@ fn clients_leave_a_silent_server_in_time_to_resume_their_session() {
 fn the_server_just_lost_is_tried_last() {
     for seed_step in 0..20 {
         let mut script = Script::new(options());
-        script.session.rng = Rng(seed_step);
+        script.session.rng = Rng::with_seed(seed_step);
         script.resolved(&[1, 2, 3]).opened().accept(0x51, 30_000);
         let lost = script.tried[0];
         script.broke("reset").pass(200).resolved(&[1, 2, 3]);
