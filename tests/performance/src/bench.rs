@@ -22,7 +22,6 @@ use hardware::Hardware;
 use record::{Record, RunResults};
 use servers::Kind;
 
-mod curves;
 mod directory;
 mod etcd;
 mod extras;
@@ -58,24 +57,17 @@ pub(crate) struct BenchArgs {
     #[arg(long, conflicts_with = "rows")]
     quick: bool,
     /// Measure the benchmarks of the ZooKeeper paper and of YCSB, instead of checking the goals
-    #[arg(long, conflicts_with_all = ["quick", "rows", "curves"])]
+    #[arg(long, conflicts_with_all = ["quick", "rows"])]
     standard: bool,
     /// Measure only these rows [default: all that have goals, except the large ones]; an unknown name lists them
     #[arg(long, value_name = "ROW,...", value_delimiter = ',')]
     rows: Vec<String>,
-    /// Measure how figures grow with connections, depth, sizes and servers, instead of checking the
-    /// goals
-    #[arg(long, conflicts_with_all = ["quick", "rows"])]
-    curves: bool,
-    /// Measure only curves whose name contains this text
-    #[arg(long, value_name = "NAME", requires = "curves")]
-    only: Option<String>,
     /// Record the measured rows in tests/performance/results.json, and update the tables and charts
     /// in docs/internals/benchmarks.md and in the book
     #[arg(long, conflicts_with_all = ["sync_ms", "link_ms", "volumes"])]
     write: bool,
     /// Number of times that each server is started and measured [default: 3, 2 with --quick, 1 for
-    /// curves and standard benchmarks]
+    /// standard benchmarks]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
     /// Duration of each measurement in seconds
@@ -127,7 +119,7 @@ impl BenchArgs {
     fn rounds(&self) -> u32 {
         let is_standard = self.standard
             || (!self.rows.is_empty() && self.rows.iter().all(|row| standard::has_row(row)));
-        let default = match (self.curves || is_standard, self.quick) {
+        let default = match (is_standard, self.quick) {
             (true, _) => 1,
             (_, true) => 2,
             _ => 3,
@@ -246,9 +238,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
         args,
         file_limit: machine::file_limit(),
     };
-    if args.curves {
-        return curves::run(&run);
-    }
     let rows: Vec<&str> = GROUPS.iter().flat_map(|it| it.rows).copied().collect();
     if let Some(unknown) = args.rows.iter().find(|name| !rows.contains(&name.as_str())) {
         anyhow::bail!(

@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout)] // The program prints its report.
 
 mod bench;
+mod chart;
 mod devices;
 mod instructions;
 

@@ -21,7 +21,6 @@
 //! - `setup`: creates and deletes the nodes of a run
 //! - `clock` and `process`: time, CPU and memory
 //! - `tally`, `timeline` and `report`: the results
-//! - [`chart`][]: charts as SVG
 //! - `null_server`: a server that only sends fixed replies
 
 use std::fmt;
@@ -50,7 +49,6 @@ use workload::{Layout, Plan, RequestGenerator, Workload};
 pub use options::BenchArgs;
 
 mod barriers;
-pub mod chart;
 mod clock;
 mod connection;
 mod fanout;
@@ -124,9 +122,6 @@ pub fn run(args: BenchArgs, tls: Option<Arc<ClientTls>>, mut out: &mut dyn Write
             report.null = Some(bench.measure_null(workload)?.compare_with(&report));
         }
         failed |= report.has_errors();
-        if let Some(path) = &bench.args.svg {
-            bench.write_svg(path, &report)?;
-        }
         if bench.args.json {
             writeln!(out, "{}", serde_json::to_string(&report)?)?;
         } else {
@@ -314,7 +309,7 @@ impl Bench {
                 ],
                 server_pid: vec![child.id()],
                 samples: None,
-                svg: None,
+
                 ..self.args.clone()
             };
             Self::new(args, None)?.measure(workload)
@@ -323,21 +318,6 @@ impl Bench {
         child.kill().context("end a null server")?;
         child.wait().context("end a null server")?;
         measured.context("beside a null server")
-    }
-
-    fn write_svg(&self, path: &Path, report: &Report) -> Result<()> {
-        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-        let path = match self.args.workloads.len() {
-            1 => path.to_owned(),
-            _ => path.with_file_name(format!("{stem}-{}.svg", report.workload)),
-        };
-        let title = format!(
-            "{}, {} connections x depth {}",
-            report.workload, report.connections, report.depth
-        );
-        let slices = report.timeline.as_deref().unwrap_or_default();
-        std::fs::write(&path, timeline::svg(&title, slices))
-            .with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Runs the workers on their threads while this thread samples the server's resource usage.
@@ -444,7 +424,7 @@ impl Bench {
     fn tally_options(&self) -> TallyOptions {
         TallyOptions {
             samples: self.args.samples.is_some(),
-            timeline: self.args.timeline || self.args.svg.is_some(),
+            timeline: self.args.timeline,
         }
     }
 

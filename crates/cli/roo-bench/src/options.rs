@@ -83,9 +83,6 @@ pub struct BenchArgs {
     /// Write the time and latency of every reply to a CSV file (nanoseconds, monotonic clock)
     #[arg(long, value_name = "FILE")]
     pub(super) samples: Option<PathBuf>,
-    /// Draw latency over time as SVG; with several workloads, one file each
-    #[arg(long, value_name = "FILE")]
-    pub(super) svg: Option<PathBuf>,
     /// Include latency over time in the JSON
     #[arg(long, requires = "json")]
     pub(super) timeline: bool,

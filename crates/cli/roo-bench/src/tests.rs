@@ -262,18 +262,6 @@ fn fill_numbers_nodes_without_gaps() {
 }
 
 #[test]
-fn latency_over_time_is_drawn() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("latency.svg");
-    let options = ["-n", "500", "--svg", file.to_str().unwrap()];
-    let bench = Bench::new(args(&null_server(), &options), None).unwrap();
-    let report = bench.measure(Workload::Read).unwrap();
-    bench.write_svg(&file, &report).unwrap();
-    let text = std::fs::read_to_string(&file).unwrap();
-    assert!(text.contains("read, 3 connections x depth 4"), "{text}");
-}
-
-#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
 fn connections_use_the_given_source_addresses() {
     let report = measure(

@@ -5,7 +5,6 @@ use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::chart::{self, Axis, Chart, Line, Scale};
 use super::clock::seconds;
 
 const SLICES_MAX: usize = 256;
@@ -109,40 +108,6 @@ impl Timeline {
     }
 }
 
-/// An SVG document with a chart of the latency and, below it, one of the rate.
-pub(super) fn svg(title: &str, slices: &[Slice]) -> String {
-    let line = |name: &str, value_of: fn(&Slice) -> f64| Line {
-        name: name.to_owned(),
-        points: slices
-            .iter()
-            .map(|slice| (slice.second, value_of(slice)))
-            .collect(),
-    };
-    let chart = |title: &str, label: &str, scale, lines| Chart {
-        title: title.to_owned(),
-        x: Axis {
-            label: "seconds".to_owned(),
-            scale: Scale::Linear,
-        },
-        y: Axis {
-            label: label.to_owned(),
-            scale,
-        },
-        baselines: Vec::new(),
-        lines,
-    };
-    let latency = vec![
-        line("p50", |slice| slice.p50_us),
-        line("p99", |slice| slice.p99_us),
-        line("max", |slice| slice.max_us),
-    ];
-    let rate = vec![line("requests/s", |slice| slice.per_second)];
-    chart::svg(&[
-        chart(title, "latency, us", Scale::Log, latency),
-        chart("", "requests/s", Scale::Linear, rate),
-    ])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,6 +127,5 @@ mod tests {
         let count: u64 = short.slices.iter().map(Histogram::len).sum();
         assert_eq!(count, 5_001);
         assert!(slices[0].max_us > 4_900.0, "{:?}", slices[0]);
-        assert!(svg("x", &slices).contains("max"));
     }
 }

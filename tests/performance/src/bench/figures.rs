@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use roo_bench::chart::Line;
 use serde::{Deserialize, Serialize};
 
 use super::goals::{Base, Goal};
 use super::servers::Kind;
+use crate::chart::Line;
 
 /// Minimum, median and maximum.
 #[derive(Clone, Copy, Debug, PartialEq)]

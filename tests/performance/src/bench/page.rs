@@ -5,16 +5,16 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use roo_bench::chart::{Axis, Chart, Scale};
 
 use super::figures::{Figures, Spread};
 use super::record::Record;
 use super::streams::TIMELINE_ROW;
 use super::table::number;
 use super::{BenchArgs, machine, table};
+use crate::chart::{Axis, Chart, Scale};
 use roo_testkit::servers::root;
 
-/// The page with the goals and the curves.
+/// The page with the goals.
 pub(super) const PAGE: &str = "docs/internals/benchmarks.md";
 const PICTURES: &str = "docs/internals/benchmarks";
 const END: &str = "<!-- bench: end -->";
@@ -97,7 +97,7 @@ pub(super) fn draw(name: &str, charts: &[Chart]) -> Result<String> {
     let dir = root().join(PICTURES);
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let path: PathBuf = dir.join(format!("{name}.svg"));
-    fs::write(&path, roo_bench::chart::svg(charts)).with_context(|| path.display().to_string())?;
+    fs::write(&path, crate::chart::svg(charts)).with_context(|| path.display().to_string())?;
     Ok(format!("benchmarks/{name}.svg"))
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use roo_testkit::apache;
 use roo_testkit::cluster::{Cluster, Member, Profile};
 use roo_testkit::disk::volume::{Device, EXT4, Volume};
-use roo_testkit::servers::{hosts, status_of, value_of};
+use roo_testkit::servers::{hosts, status_of};
 use roo_testkit::wait::Wait;
 use roo_testkit::wire::{Client, ConnectRequest, op};
 use serde::{Deserialize, Serialize};
@@ -219,16 +219,6 @@ impl Server {
             .process_ids()
             .map(|pid| status_of(pid).map(|status| status.resident_bytes));
         Ok(sizes.sum::<Result<u64>>()? as f64)
-    }
-
-    /// Waits until a metric in the first server's `mntr` has reached a value.
-    pub(super) fn await_at_least(&self, name: &str, wanted: u64) -> Result<()> {
-        Wait::DEFAULT
-            .every_ms(50)
-            .poll(&format!("{name} is {wanted}"), || {
-                let value = value_of(&self.cluster[0].running()?.word("mntr")?, name)?.parse()?;
-                Ok((wanted <= value).then_some(()).ok_or(value))
-            })
     }
 
     fn spawn(&mut self, index: usize) -> Result<()> {

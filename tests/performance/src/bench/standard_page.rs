@@ -3,8 +3,6 @@
 use std::fs;
 
 use anyhow::{Context as _, Result};
-use roo_bench::chart::bars::{Comparison, Panel};
-use roo_bench::chart::{self, Chart, Line, Scale};
 use roo_testkit::servers::root;
 
 use super::goals::RATE;
@@ -16,6 +14,8 @@ use super::standard::{
     barrier_seconds, creates, paper_row, throughput,
 };
 use super::table::number;
+use crate::chart::bars::{Comparison, Panel};
+use crate::chart::{self, Chart, Line, Scale};
 
 const PAGE: &str = "docs/book/src/performance/standard.md";
 const NOT_MEASURED: &str = "No results have been recorded yet.";

@@ -3,7 +3,6 @@
 use std::fs;
 
 use anyhow::{Context as _, Result};
-use roo_bench::chart::bars::{Comparison, Panel};
 use roo_testkit::servers::root;
 
 use super::goals::{
@@ -13,6 +12,7 @@ use super::goals::{
 use super::page;
 use super::record::{Record, Sources};
 use super::table::number;
+use crate::chart::bars::{Comparison, Panel};
 
 const PAGE: &str = "docs/book/src/performance.md";
 const CHART: &str = "docs/book/src/performance/comparison.svg";

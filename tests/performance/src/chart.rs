@@ -4,13 +4,13 @@
 //! need no external fonts, styles or libraries. The output is deterministic, so that a committed
 //! chart changes only with its data.
 
-pub mod bars;
+pub(crate) mod bars;
 
 use std::fmt::Write as _;
 
 /// How an axis places its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scale {
+pub(crate) enum Scale {
     /// A linear scale that starts at zero.
     Linear,
     /// A logarithmic scale; values that aren't positive are left out.
@@ -18,33 +18,33 @@ pub enum Scale {
 }
 
 #[derive(Clone, Debug)]
-pub struct Axis {
+pub(crate) struct Axis {
     /// What the axis shows, with the unit.
-    pub label: String,
-    pub scale: Scale,
+    pub(crate) label: String,
+    pub(crate) scale: Scale,
 }
 
 /// A line of a chart.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub(crate) struct Line {
     /// The line's name in the legend.
-    pub name: String,
+    pub(crate) name: String,
     /// The points, ordered by x.
-    pub points: Vec<(f64, f64)>,
+    pub(crate) points: Vec<(f64, f64)>,
 }
 
 /// A chart of lines over common axes.
 #[derive(Clone, Debug)]
-pub struct Chart {
+pub(crate) struct Chart {
     /// The text above the chart.
-    pub title: String,
+    pub(crate) title: String,
     /// The horizontal axis.
-    pub x: Axis,
+    pub(crate) x: Axis,
     /// The vertical axis.
-    pub y: Axis,
-    pub lines: Vec<Line>,
+    pub(crate) y: Axis,
+    pub(crate) lines: Vec<Line>,
     /// Dashed reference lines. Each has the colour of the line with the same index in `lines`.
-    pub baselines: Vec<Line>,
+    pub(crate) baselines: Vec<Line>,
 }
 
 const WIDTH: f64 = 760.0;
@@ -61,7 +61,7 @@ const COLOURS: [&str; 7] = [
 
 /// Draws the charts below each other in one SVG document.
 #[must_use]
-pub fn svg(charts: &[Chart]) -> String {
+pub(crate) fn svg(charts: &[Chart]) -> String {
     let mut height = 0.0;
     let mut body = String::new();
     for chart in charts {

@@ -6,24 +6,24 @@ use super::escaped;
 
 /// A grid of panels with a legend above and a note below.
 #[derive(Clone, Debug)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// The names of the two systems. The first one is highlighted.
-    pub names: [String; 2],
+    pub(crate) names: [String; 2],
     /// The panels, row by row.
-    pub panels: Vec<Panel>,
+    pub(crate) panels: Vec<Panel>,
     /// How the metrics were measured, in one line.
-    pub note: String,
+    pub(crate) note: String,
 }
 
 /// One metric for both systems. Each panel has its own scale, which begins at zero.
 #[derive(Clone, Debug)]
-pub struct Panel {
+pub(crate) struct Panel {
     /// What was measured.
-    pub title: String,
+    pub(crate) title: String,
     /// A smaller line below the title, such as which direction is better.
-    pub detail: String,
+    pub(crate) detail: String,
     /// Each system's value, and the label of its bar.
-    pub bars: [(f64, String); 2],
+    pub(crate) bars: [(f64, String); 2],
 }
 
 const COLUMNS: u32 = 3;
@@ -59,7 +59,7 @@ text { fill: #f0f6fc }
 impl Comparison {
     /// Draws the comparison as an SVG document.
     #[must_use]
-    pub fn svg(&self) -> String {
+    pub(crate) fn svg(&self) -> String {
         let mut body = String::new();
         for ((x, name), class) in [MARGIN, MARGIN + PANEL_WIDTH]
             .into_iter()
