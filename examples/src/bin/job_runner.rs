@@ -1,7 +1,7 @@
 //! A job runner: exactly one instance, the leader, does the work, and its writes are fenced.
 #![allow(clippy::print_stdout)]
 
-use roo_client::recipes::{Latch, Leadership};
+use roo_client::recipes::{Latch, LockGuard};
 use roo_client::{Client, ErrorKind, Multi, NodeKind, Result, Version};
 
 const ELECTION: &str = "/jobs/leader";
@@ -21,19 +21,19 @@ async fn main() -> Result<()> {
     println!("last run: {}", last_run(&two).await?);
 
     // The first instance ends without resigning; the second has been waiting for this.
-    let stale = first.term();
+    let stale = first.fencing_token();
     let (second, ()) = tokio::join!(
         async { Latch::new(&two, ELECTION, "host-2").lead().await },
         async { drop(first) },
     );
     let second = second?;
-    println!("a later term: {}", second.term() > stale);
+    println!("a later term: {}", second.fencing_token() > stale);
     run_job(&two, &second, "host-2").await?;
     println!("last run: {}", last_run(&two).await?);
 
     // A leader that has been replaced without knowing it can't change anything.
     let fence = second.fence(Multi::new());
-    second.resign().await?;
+    second.release().await?;
     let late = two
         .multi(fence.set(LAST_RUN, "too late", Version::Any))
         .await;
@@ -46,7 +46,7 @@ async fn main() -> Result<()> {
 }
 
 /// Does the work and writes the result, which succeeds only if this instance still leads.
-async fn run_job(client: &Client, leadership: &Leadership, name: &str) -> Result<()> {
+async fn run_job(client: &Client, leadership: &LockGuard, name: &str) -> Result<()> {
     println!("{name} works");
     let result = Multi::new().set(LAST_RUN, name, Version::Any);
     client.multi(leadership.fence(result)).await?;

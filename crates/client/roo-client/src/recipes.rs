@@ -53,7 +53,7 @@ pub use barrier::{Barrier, DoubleBarrier, Entered};
 pub use config_cache::{CacheLimits, Change, ChangeKind, ConfigCache, Tree};
 pub use config_watcher::ConfigWatcher;
 pub use counter::{Counter, Encoding};
-pub use election::{Candidate, InDoubt, Latch, Leadership, LeadershipOutcome};
+pub use election::{Candidate, InDoubt, Latch, LeadershipOutcome};
 pub use ids::Ids;
 pub use kazoo::block_kazoo;
 pub use lock::{Lock, LockGuard};

@@ -160,8 +160,8 @@ async fn latch(client: Client, state: SharedState) -> Result<()> {
         let leadership = latch.lead().await?;
         let leader = latch.leader().await?.context("a leader")?;
         ensure!(leader.identifier == NAME, "another leads");
-        hold(&state, leadership.term().0)?;
-        leadership.resign().await?;
+        hold(&state, leadership.fencing_token().0)?;
+        leadership.release().await?;
     }
     Ok(())
 }
@@ -188,7 +188,7 @@ async fn semaphore(client: Client, state: SharedState, layout: Layout) -> Result
         let slots = state.count(&format!("{what}-slot-"))?;
         ensure!(slots <= 2, "{slots} leases");
         fs::remove_file(path)?;
-        lease.give_back().await?;
+        lease.release().await?;
     }
     Ok(())
 }

@@ -408,9 +408,9 @@ async fn lead(life: &UserProcess) -> Result<()> {
             life,
             ClaimKind::Leader,
             leadership.path(),
-            leadership.term(),
+            leadership.fencing_token(),
         );
-        let term = leadership.term();
+        let term = leadership.fencing_token();
         let wrote = write_fenced(life, "/term", term, |multi| leadership.fence(multi)).await;
         drop(claimed);
         wrote
@@ -431,10 +431,10 @@ async fn lease(life: &UserProcess) -> Result<()> {
     let Some(lease) = with_random_timeout(life, semaphore.acquire()).await? else {
         return Ok(());
     };
-    let claimed = claim(life, ClaimKind::Lease, lease.path(), lease.token());
+    let claimed = claim(life, ClaimKind::Lease, lease.path(), lease.fencing_token());
     life.runtime.nap(20_000).await;
     drop(claimed);
-    lease.give_back().await
+    lease.release().await
 }
 
 async fn draw(life: &UserProcess) -> Result<()> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use roo_client::recipes::{Latch, Leadership};
+use roo_client::recipes::{Latch, LockGuard};
 use roo_client::{Client, ErrorKind, Version};
 use roo_units::parse_duration;
 
@@ -104,7 +104,7 @@ async fn lead_once(
     let node = &leadership.path();
     let environment = supervisor::fencing_environment(
         arguments.contender.fencing_env.as_ref(),
-        leadership.term(),
+        leadership.fencing_token(),
     );
     let supervisor = Supervisor { client, node };
     let outcome = supervisor.run(
@@ -119,13 +119,13 @@ async fn lead_once(
         Outcome::Revoked(status) => (status, false),
         Outcome::Ended { status, signalled } => (status, signalled),
     };
-    supervisor::release(&label, client, leadership.resign()).await;
+    supervisor::release(&label, client, leadership.release()).await;
     Ok((program::exit_code(status), signalled))
 }
 
 /// Waits until another client asks for the leadership.
-async fn wait_for_revocation(leadership: &Leadership) {
-    if leadership.asked_to_hand_over().await.is_err() {
+async fn wait_for_revocation(leadership: &LockGuard) {
+    if leadership.asked_to_release().await.is_err() {
         // An error isn't a revocation. Wait forever, and let `leadership.lost()` report it.
         supervisor::never_revoked().await;
     }

@@ -5,28 +5,29 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 
-use crate::{Client, Multi, Result, Zxid};
+use super::lock::LockGuard;
+use crate::{Client, Result};
 
 use super::names::{LATCH, LOCK};
-use super::wait_queue::{Contender, ContenderOptions, Lost, Ticket, WaitFor, WaitQueue};
+use super::wait_queue::{Contender, ContenderOptions, Lost, WaitFor, WaitQueue};
 
 /// Elects a leader, which leads until it resigns or its session ends. Curator: `LeaderLatch`.
 ///
 /// # Guarantees
 /// - The servers let only one session lead at a time. The next leader is the candidate that has
 ///   waited longest.
-/// - Each leader's [`Leadership::term`] is greater than the previous leader's. Use it as a fencing
+/// - Each leader's [`LockGuard::fencing_token`] is greater than the previous leader's. Use it as a fencing
 ///   token.
 ///
 /// As with [`super::Lock`], a leader that was paused for longer than its session timeout doesn't
 /// know that another one has taken over. So a leader should send its term with every request, and
 /// the receivers should reject a term lower than the highest they have seen. For changes in
-/// ZooKeeper, use [`Leadership::fence`].
+/// ZooKeeper, use [`LockGuard::fence`].
 ///
 /// # When things go wrong
 /// - *Disconnected*: the leader keeps leading as long as its session lives. A leader that can't use
-///   the term for fencing should pause when [`Leadership::in_doubt`] returns.
-/// - *Session lost*: [`Leadership::lost`] returns.
+///   the term for fencing should pause when [`LockGuard::in_doubt`] returns.
+/// - *Session lost*: [`LockGuard::lost`] returns.
 /// - *Outcome unknown*: the candidate finds its node again after a reconnect.
 ///
 /// # Nodes
@@ -38,7 +39,7 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, Ticket, WaitFor, Wait
 /// use roo_client::recipes::Latch;
 /// let latch = Latch::new(&client, "/leader", "host-1");
 /// let leadership = latch.lead().await?;
-/// println!("leads in term {}", leadership.term());
+/// println!("leads in term {}", leadership.fencing_token());
 /// leadership.lost().await;
 /// # Ok(())
 /// # }
@@ -64,8 +65,8 @@ impl Latch {
     ///
     /// # Errors
     /// Like [`super::Lock::acquire`].
-    pub async fn lead(&self) -> Result<Leadership> {
-        self.0.acquire(WaitFor::Everybody).await.map(Leadership)
+    pub async fn lead(&self) -> Result<LockGuard> {
+        self.0.acquire(WaitFor::Everybody).await.map(LockGuard)
     }
 
     /// Lists all candidates, the leader first.
@@ -125,7 +126,7 @@ pub enum LeadershipOutcome<T> {
 ///     candidate
 ///         .run_as_leader(async |leadership| {
 ///             // Do the work here, until asked to hand over.
-///             leadership.asked_to_hand_over().await
+///             leadership.asked_to_release().await
 ///         })
 ///         .await?;
 /// }
@@ -166,9 +167,9 @@ impl Candidate {
     /// Like [`super::Lock::acquire`].
     pub async fn run_as_leader<T>(
         &self,
-        work: impl AsyncFnOnce(&Leadership) -> T,
+        work: impl AsyncFnOnce(&LockGuard) -> T,
     ) -> Result<LeadershipOutcome<T>> {
-        let leadership = Leadership(self.wait_queue.acquire(WaitFor::Everybody).await?);
+        let leadership = LockGuard(self.wait_queue.acquire(WaitFor::Everybody).await?);
         let outcome = {
             let end = async {
                 match self.in_doubt {
@@ -190,13 +191,13 @@ impl Candidate {
         match &outcome {
             LeadershipOutcome::Lost(_) => {}
             LeadershipOutcome::Finished(_) | LeadershipOutcome::Disconnected => {
-                leadership.resign().await?
+                leadership.release().await?
             }
         }
         Ok(outcome)
     }
 
-    /// Asks the leader, if there is one, to hand over; see [`Leadership::asked_to_hand_over`]. The
+    /// Asks the leader, if there is one, to hand over; see [`LockGuard::asked_to_release`]. The
     /// leader may ignore it.
     ///
     /// # Errors
@@ -222,66 +223,6 @@ impl Candidate {
     /// Like `children` and `get`.
     pub async fn leader(&self) -> Result<Option<Contender>> {
         Ok(self.candidates().await?.into_iter().next())
-    }
-}
-
-/// Proof that this candidate leads. Dropping it resigns in the background; [`Leadership::resign`]
-/// waits until that is done.
-#[derive(Debug)]
-#[must_use = "dropping it resigns"]
-pub struct Leadership(Ticket);
-
-impl Leadership {
-    /// The term: the zxid that created the leader's node. It is greater than all previous terms.
-    #[must_use]
-    pub fn term(&self) -> Zxid {
-        self.0.token()
-    }
-
-    /// The path of the leader's node.
-    #[must_use]
-    pub fn path(&self) -> String {
-        self.0.path()
-    }
-
-    /// Adds a check to `multi`, so that it only takes effect during this leadership.
-    pub fn fence(&self, multi: Multi) -> Multi {
-        self.0.fence(multi)
-    }
-
-    /// Syncs with the ZooKeeper ensemble, and checks whether this candidate still leads.
-    ///
-    /// # Errors
-    /// Like `sync` and `exists`.
-    pub async fn is_held(&self) -> Result<bool> {
-        self.0.is_held().await
-    }
-
-    /// Waits until the leadership is lost, and returns the reason.
-    pub async fn lost(&self) -> Lost {
-        self.0.lost().await
-    }
-
-    /// Waits until the connection is lost. From then on, the leadership may be lost without this
-    /// process noticing.
-    pub async fn in_doubt(&self) {
-        self.0.await_disconnect().await;
-    }
-
-    /// Waits until someone asks this leader to hand over.
-    ///
-    /// # Errors
-    /// If the leadership or the session is lost.
-    pub async fn asked_to_hand_over(&self) -> Result<()> {
-        self.0.await_release_request().await
-    }
-
-    /// Resigns, and waits until the servers have confirmed it.
-    ///
-    /// # Errors
-    /// Like [`super::LockGuard::release`].
-    pub async fn resign(self) -> Result<()> {
-        self.0.leave().await
     }
 }
 

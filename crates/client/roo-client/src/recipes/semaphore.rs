@@ -21,7 +21,7 @@ use super::wait_queue::{ContenderOptions, Lost, Ticket, WaitQueue};
 ///   use the same number of permits: pass the same number everywhere, or keep it in a node.
 /// - Leases are granted in the order of the requests.
 /// - When the number in the node is reduced, nobody is forced to return a lease. The holders of the
-///   newest excess leases are asked to, see [`Lease::asked_to_return`], and no new lease is granted
+///   newest excess leases are asked to, see [`Lease::asked_to_release`], and no new lease is granted
 ///   until enough have been returned.
 ///
 /// The behaviour on failures is that of [`super::Lock`]: a lease ends with its session, and while a
@@ -40,7 +40,7 @@ use super::wait_queue::{ContenderOptions, Lost, Ticket, WaitQueue};
 /// use roo_client::recipes::Semaphore;
 /// let semaphore = Semaphore::new(&client, "/limits/export", 3);
 /// let lease = semaphore.acquire().await?;
-/// lease.give_back().await
+/// lease.release().await
 /// # }
 /// ```
 #[derive(Clone, Debug)]
@@ -299,7 +299,7 @@ async fn await_watches(watch: OneWatch, other: Option<OneWatch>, path: &str) -> 
     }
 }
 
-/// A held lease. Dropping it returns the lease in the background; [`Lease::give_back`] waits until
+/// A held lease. Dropping it returns the lease in the background; [`Lease::release`] waits until
 /// it is returned.
 #[derive(Debug)]
 #[must_use = "dropping a lease releases it"]
@@ -311,7 +311,7 @@ pub struct Lease {
 impl Lease {
     /// The zxid that created the lease's node.
     #[must_use]
-    pub fn token(&self) -> Zxid {
+    pub fn fencing_token(&self) -> Zxid {
         self.ticket.token()
     }
 
@@ -350,7 +350,7 @@ impl Lease {
     ///
     /// # Errors
     /// If the session or the lease is lost.
-    pub async fn asked_to_return(&self) -> Result<()> {
+    pub async fn asked_to_release(&self) -> Result<()> {
         let name = self.ticket.name();
         if matches!(self.semaphore.permits, Permits::Fixed(_)) {
             return std::future::pending().await;
@@ -375,7 +375,7 @@ impl Lease {
     ///
     /// # Errors
     /// Like [`super::LockGuard::release`].
-    pub async fn give_back(self) -> Result<()> {
+    pub async fn release(self) -> Result<()> {
         self.ticket.leave().await
     }
 }

@@ -39,7 +39,7 @@ async fn no_more_leases_are_held_than_there_are_permits() {
                     most.fetch_max(now, Ordering::SeqCst);
                     client.sync("/").await.unwrap();
                     held.fetch_sub(1, Ordering::SeqCst);
-                    lease.give_back().await.unwrap();
+                    lease.release().await.unwrap();
                 }
                 drop(proxy);
             });
@@ -61,9 +61,9 @@ async fn the_newest_leases_are_revoked_when_permits_are_reduced() {
     let third = tokio::spawn(async move { third.acquire().await });
     children(&clients[0], "/sem/leases", 3).await;
     set_permits(1).await.unwrap();
-    soon(new.asked_to_return()).await.unwrap();
-    new.give_back().await.unwrap();
-    old.give_back().await.unwrap();
+    soon(new.asked_to_release()).await.unwrap();
+    new.release().await.unwrap();
+    old.release().await.unwrap();
     let lease = soon(third).await.unwrap().unwrap();
     set_permits(3).await.unwrap();
     let more = semaphore(0).try_acquire().await.unwrap();
@@ -81,7 +81,7 @@ async fn a_limit_that_differs_from_kazoos_is_refused() {
         ..ContenderOptions::default()
     };
     let two = Semaphore::with_options(&client, "/sem", 2, options.clone());
-    two.acquire().await.unwrap().give_back().await.unwrap();
+    two.acquire().await.unwrap().release().await.unwrap();
     assert_eq!(client.get("/sem").await.unwrap().data, "2");
     let three = Semaphore::with_options(&client, "/sem", 3, options);
     let error = three.acquire().await.unwrap_err();
@@ -90,12 +90,7 @@ async fn a_limit_that_differs_from_kazoos_is_refused() {
         "{error}"
     );
     // The failed call must have released its lock.
-    soon(two.acquire())
-        .await
-        .unwrap()
-        .give_back()
-        .await
-        .unwrap();
+    soon(two.acquire()).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]
@@ -115,10 +110,10 @@ async fn the_terms_of_successive_leaders_increase() {
     fixture.kill(&clients[0]).await;
     let second = soon(second).await.unwrap().unwrap();
     assert!(matches!(soon(first.lost()).await, Lost::Session));
-    assert!(second.term() > first.term());
-    let term = second.term();
-    second.resign().await.unwrap();
-    assert!(soon(third).await.unwrap().unwrap().term() > term);
+    assert!(second.fencing_token() > first.fencing_token());
+    let term = second.fencing_token();
+    second.release().await.unwrap();
+    assert!(soon(third).await.unwrap().unwrap().fencing_token() > term);
 }
 
 #[tokio::test]
@@ -133,9 +128,9 @@ async fn leaders_hand_over_on_request() {
         candidate
             .run_as_leader(async |leadership| {
                 assert_eq!(working.fetch_add(1, Ordering::SeqCst), 0);
-                leadership.asked_to_hand_over().await.unwrap();
+                leadership.asked_to_release().await.unwrap();
                 working.fetch_sub(1, Ordering::SeqCst);
-                leadership.term()
+                leadership.fencing_token()
             })
             .await
     };
