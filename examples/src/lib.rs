@@ -11,9 +11,6 @@ use roo_client::{Client, Options, Result};
 /// Those of [`Client::connect`].
 pub async fn connect() -> Result<Client> {
     let servers = std::env::var("ROO_SERVERS").unwrap_or_else(|_| "127.0.0.1:2181".into());
-    let options = Options {
-        session_timeout: Duration::from_secs(10),
-        ..Options::default()
-    };
+    let options = Options::default().with_session_timeout(Duration::from_secs(10));
     Client::connect(&servers, options).await
 }

@@ -9,10 +9,7 @@ use roo_test::{Servers, TestCluster, TestServer};
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 async fn connect(servers: &Servers) -> Result<Client> {
-    let options = Options {
-        session_timeout: Duration::from_secs(60),
-        ..Options::default()
-    };
+    let options = Options::default().with_session_timeout(Duration::from_secs(60));
     Ok(Client::connect(servers.connect_string(), options).await?)
 }
 

@@ -289,9 +289,6 @@ fn recognised_nodes() -> Multi {
 /// A client of its own that wants the lock.
 async fn contender(hosts: &str, name: &'static str) -> Result<Lock> {
     let client = Client::connect(hosts, Options::default()).await?;
-    let options = ContenderOptions {
-        identifier: name.into(),
-        ..ContenderOptions::default()
-    };
+    let options = ContenderOptions::default().with_identifier(name);
     Ok(Lock::with_options(&client, "/locks/reindex", options))
 }

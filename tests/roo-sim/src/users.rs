@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
-use roo_client::hosts::{Hosts, Servers};
-use roo_client::session::{Effect, Event, LinkId, Session};
-use roo_client::{BackOff, Client, Hub, Options};
+use roo_client::internals::Hub;
+use roo_client::internals::hosts::{Hosts, Servers};
+use roo_client::internals::session::{Effect, Event, LinkId, Session};
+use roo_client::{Backoff, Client, Options};
 use roo_proto::ids::Time;
 use roo_replica::event::ConnId;
 
@@ -232,22 +233,20 @@ impl World {
         known.life += 1;
         let life = known.life;
         let timeout = std::time::Duration::from_millis(self.options.tick_ms * 15);
-        let options = Options {
-            session_timeout: timeout,
-            connect_timeout: timeout / 3,
-            first_connection_wait: std::time::Duration::from_secs(3600),
-            back_off: BackOff {
+        let options = Options::default()
+            .with_session_timeout(timeout)
+            .with_connect_timeout(timeout / 3)
+            .with_first_connection_timeout(std::time::Duration::from_secs(3600))
+            .with_backoff(Backoff {
                 first: std::time::Duration::from_millis(5),
                 max: std::time::Duration::from_millis(self.options.tick_ms),
-            },
-            seed: Some(self.rng.next_u64()),
-            ..Options::default()
-        };
+            })
+            .with_seed(self.rng.next_u64());
         let hosts = Hosts {
             servers: Servers::Listed(Vec::new()),
             chroot: String::new(),
         };
-        let (client, hub) = Client::detached(&hosts, &options);
+        let (client, hub) = roo_client::internals::detached(&hosts, &options);
         let mut effects = Vec::new();
         let seed = self.rng.next_u64();
         let session = Session::new(options, seed, self.user_time(), &mut effects);

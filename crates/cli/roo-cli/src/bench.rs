@@ -17,19 +17,20 @@ pub(crate) fn run(mut args: BenchArgs, global: &ConnectArguments) -> Result<(), 
         args.servers = global.addresses()?;
     }
     let options = global.options()?;
-    if options.login.is_some() {
+    if options.login().is_some() {
         let text = "roo bench can't log in; choose servers and znodes that need no login";
         return Err(Failure::usage(text));
     }
     // A failure is ignored here: if the limit is too low, opening the connections reports it.
     let _ = raise_descriptor_limit();
-    let has_errors = roo_bench::run(args, options.tls, &mut Stdout).map_err(|error| {
-        let exit = match error.downcast_ref() {
-            Some(StartError::Invalid(_)) => Exit::Usage,
-            Some(StartError::Unreachable(_)) => Exit::NoConnection,
-            None => return Failure::from(error),
-        };
-        Failure::new(exit, Failure::from(error).text)
-    })?;
+    let has_errors =
+        roo_bench::run(args, options.tls().cloned(), &mut Stdout).map_err(|error| {
+            let exit = match error.downcast_ref() {
+                Some(StartError::Invalid(_)) => Exit::Usage,
+                Some(StartError::Unreachable(_)) => Exit::NoConnection,
+                None => return Failure::from(error),
+            };
+            Failure::new(exit, Failure::from(error).text)
+        })?;
     exit_with(u8::from(has_errors))
 }

@@ -187,6 +187,7 @@ fn to_json((path, status): &Entry) -> serde_json::Value {
         limits,
         nodes,
         bytes,
+        ..
     } = status;
     json!({
         "path": path,

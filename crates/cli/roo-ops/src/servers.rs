@@ -1,11 +1,10 @@
 //! Finds the servers of an ensemble and sends four-letter words to them, for commands that query
 //! each server.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use roo_client::hosts::{self, Servers};
+use roo_client::internals::hosts::{self, Servers};
 use roo_client::{Client, ErrorKind, Options, four_letter_word};
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
@@ -80,21 +79,17 @@ impl FourLetterClient {
 
     /// Sends words with TLS.
     pub fn encrypted(tls: ClientTls) -> Self {
-        Self(Options {
-            tls: Some(Arc::new(tls)),
-            ..Self::plain().0
-        })
+        Self(Self::plain().0.with_tls(tls))
     }
 
     /// Sets the time for connecting, sending a word and receiving its answer.
     #[must_use]
-    pub const fn with_timeout(mut self, timeout: Duration) -> Self {
-        self.0.connect_timeout = timeout;
-        self
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self(self.0.with_connect_timeout(timeout))
     }
 
     const fn is_encrypted(&self) -> bool {
-        self.0.tls.is_some()
+        self.0.tls().is_some()
     }
 
     /// Sends a word to a server, and returns the answer.
@@ -106,7 +101,7 @@ impl FourLetterClient {
                 ProbeErrorKind::Unreachable.error(cause)
             }
             ErrorKind::TimedOut => {
-                let timeout = self.0.connect_timeout;
+                let timeout = self.0.connect_timeout();
                 ProbeErrorKind::Unreachable.error(format!("timed out after {timeout:?}"))
             }
             ErrorKind::Rejected(why) => ProbeErrorKind::Rejected.error(why),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
-use roo_client::hosts::{self, Servers};
+use roo_client::internals::hosts::{self, Servers};
 use roo_client::{Client, Error, ErrorKind, Options};
 use roo_credentials::host_dir::{CLIENT_CONFIG, HostDir};
 use roo_proto::feature::MissingFeature;
@@ -161,14 +161,19 @@ impl ConnectArguments {
     pub fn options(&self) -> Result<Options> {
         let mut options = Options::default();
         if let Some(timeout) = self.session_timeout {
-            options.session_timeout = timeout;
+            options = options.with_session_timeout(timeout);
         }
-        options.first_connection_wait = self.connect_timeout.unwrap_or(Duration::from_secs(10));
-        options.connect_timeout = options.first_connection_wait.min(options.connect_timeout);
-        options.auth = self.auth.clone();
-        options.read_only = self.read_only;
-        self.security().apply(&mut options)?;
-        Ok(options)
+        let timeout = self.connect_timeout.unwrap_or(Duration::from_secs(10));
+        let per_attempt = timeout.min(options.connect_timeout());
+        let options = options
+            .with_first_connection_timeout(timeout)
+            .with_connect_timeout(per_attempt)
+            .with_read_only(self.read_only);
+        // Credentials from `--auth` go after the others.
+        Ok(self.auth.iter().cloned().fold(
+            self.security().apply(options)?,
+            |options, (scheme, data)| options.with_auth(scheme, data),
+        ))
     }
 
     /// Opens a session with one of the servers.
@@ -179,10 +184,10 @@ impl ConnectArguments {
     pub async fn connect(&self) -> Result<Client> {
         let servers = self.checked_servers()?;
         self.require_feature(&servers)?;
-        let options = Options {
-            name_server: name_server()?,
-            ..self.options()?
-        };
+        let mut options = self.options()?;
+        if let Some(address) = name_server()? {
+            options = options.with_name_server(address);
+        }
         Client::connect(&servers, options)
             .await
             .map_err(|error| self.connect_failure(&error, &servers))

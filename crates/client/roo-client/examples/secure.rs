@@ -28,11 +28,9 @@ pub(crate) async fn run(access: Access) -> Result<Vec<String>, Box<dyn std::erro
     for warning in warnings {
         println!("{warning}");
     }
-    let options = Options {
-        tls: Some(tls.into()),
-        login: Some(Login::digest_md5(&access.user, &access.password)),
-        ..Options::default()
-    };
+    let options = Options::default()
+        .with_tls(tls)
+        .with_login(Login::digest_md5(&access.user, &access.password));
     let client = Client::connect(&access.hosts, options).await?;
     let ids = client.who_am_i().await?;
     let ids = ids.iter().map(|id| format!("{}:{}", id.scheme, id.id));

@@ -42,7 +42,7 @@ pub use administration::AdminReply;
 /// is closed by [`Client::close`] or when the last clone is dropped.
 ///
 /// Calls are sent in the order in which they are first polled, and answered in that order. Up to
-/// `Options::in_flight_max` calls are in flight at once; further calls are queued.
+/// `Options::with_max_in_flight` calls are in flight at once; further calls are queued.
 ///
 /// **Dropping a call** cancels it if it hasn't been sent. Otherwise it still takes effect on the
 /// server; other calls aren't affected. **When the connection is lost**, reads wait and are
@@ -90,8 +90,16 @@ pub(crate) struct WatchEffects {
     unwatch: Option<(Unwatching, String)>,
 }
 
+/// Creates a client without a driver, for simulation. The caller has to drive it: pass the events from
+/// the [`Hub`] to a [`crate::session::Session`], and the session's notices back to the hub.
+#[must_use]
+pub fn detached(hosts: &Hosts, options: &Options) -> (Client, Hub) {
+    let (shared, hub) = hub::create_pair(hosts, options);
+    (Client(Arc::new(shared), PathSource::Caller), hub)
+}
+
 impl Client {
-    /// Connects to an ensemble and starts a session, or resumes the one in `Options::credentials`.
+    /// Connects to an ensemble and starts a session, or resumes the one in `Options::with_credentials`.
     ///
     /// `hosts` is `host:port,host:port/chroot` or `dns-srv://name/chroot`. The port defaults to
     /// 2181; an IPv6 address with a port must be in brackets. The servers are tried in random
@@ -101,23 +109,23 @@ impl Client {
     ///
     /// # Errors
     /// [`ErrorKind::BadConnectString`]; [`ErrorKind::Unreachable`], with the error for each
-    /// address, if there is no connection within `Options::first_connection_wait`;
+    /// address, if there is no connection within `Options::with_first_connection_timeout`;
     /// [`ErrorKind::NotZooKeeper`] if none of the servers speaks ZooKeeper's protocol;
-    /// [`ErrorKind::Rejected`] if the client can't trust any of them, see `Options::tls`;
-    /// [`ErrorKind::LoginFailed`] if the server rejects `Options::login`;
-    /// [`ErrorKind::AuthFailed`] if the server rejects an entry of `Options::auth`;
+    /// [`ErrorKind::Rejected`] if the client can't trust any of them, see `Options::with_tls`;
+    /// [`ErrorKind::LoginFailed`] if the server rejects `Options::with_login`;
+    /// [`ErrorKind::AuthFailed`] if the server rejects an entry of `Options::with_auth`;
     /// [`ErrorKind::SessionExpired`] if the session to resume has ended.
     #[cfg(feature = "driver")]
     pub async fn connect(hosts: &str, options: Options) -> Result<Self> {
         let hosts = crate::hosts::parse(hosts)?;
-        let (client, hub) = Self::detached(&hosts, &options);
+        let (client, hub) = detached(&hosts, &options);
         crate::driver::spawn(hosts, options, hub, None);
         client.connected().await?;
         Ok(client)
     }
 
     /// Connects through streams that `open` creates, one for each connection, for example to a
-    /// server in the same process. `Options::tls` isn't used.
+    /// server in the same process. `Options::with_tls` isn't used.
     ///
     /// # Errors
     /// Like [`Client::connect`].
@@ -134,20 +142,11 @@ impl Client {
             }]),
             chroot: String::new(),
         };
-        let (client, hub) = Self::detached(&hosts, &options);
+        let (client, hub) = detached(&hosts, &options);
         let opener = crate::driver::Opener(Arc::new(open));
         crate::driver::spawn(hosts, options, hub, Some(opener));
         client.connected().await?;
         Ok(client)
-    }
-
-    /// Creates a client without a driver, for other runtimes and for simulation. The caller has to
-    /// drive it: pass the events from the [`Hub`] to a [`crate::session::Session`], and the
-    /// session's notices back to the hub. This needs no runtime.
-    #[must_use]
-    pub fn detached(hosts: &Hosts, options: &Options) -> (Self, Hub) {
-        let (shared, hub) = hub::create_pair(hosts, options);
-        (Self(Arc::new(shared), PathSource::Caller), hub)
     }
 
     /// Waits for the first connection.
@@ -238,7 +237,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ErrorKind::ConnectionLoss`] if no server confirms the close within
-    /// `Options::connect_timeout`. The client is closed anyway, and the servers delete the
+    /// `Options::with_connect_timeout`. The client is closed anyway, and the servers delete the
     /// ephemeral nodes when the session times out.
     pub async fn close(&self) -> Result<()> {
         match self.submit_and_wait(|call| Event::Close { call }).await {
@@ -355,7 +354,7 @@ impl Client {
         self.check_size(call_info, frame)
     }
 
-    /// Returns the frame unchanged, or `TooLarge` if it exceeds `Options::max_packet_bytes`.
+    /// Returns the frame unchanged, or `TooLarge` if it exceeds `Options::with_max_packet_bytes`.
     fn check_size(&self, call_info: CallInfo<'_>, frame: Vec<u8>) -> Result<Bytes> {
         let (bytes, limit) = (frame.len() - 4, self.0.packet_bytes_max);
         if bytes > limit {
@@ -454,7 +453,7 @@ impl Client {
     /// after a dropped call. The session's driver polls it, so `work` should await only calls of
     /// this client. The session isn't closed until `work` has finished, unless [`Client::close`] is
     /// called.
-    pub fn background(&self, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn background(&self, work: impl Future<Output = ()> + Send + 'static) {
         // If the session has ended, there is nothing left to clean up.
         let work = hub::Background(Box::pin(work));
         let _ = self.0.commands.send(Command::Background(work));
@@ -463,7 +462,7 @@ impl Client {
     /// Returns a number for unique names. No other call returns the same one. Two clients that
     /// resume the same session get the same number with a probability of 2^-64.
     #[must_use]
-    pub fn unique(&self) -> u128 {
+    pub(crate) fn unique(&self) -> u128 {
         let number = self.0.state.next_unique.fetch_add(1, Ordering::Relaxed);
         let session = self.session_id().0.cast_unsigned();
         u128::from(session) << 64 | u128::from(number)
@@ -510,7 +509,7 @@ mod tests {
     #[test]
     fn descendants_may_have_names_that_only_old_servers_allowed() {
         let hosts = crate::hosts::parse("localhost").unwrap();
-        let (client, _hub) = Client::detached(&hosts, &Options::default());
+        let (client, _hub) = detached(&hosts, &Options::default());
         let legacy = "/a/b\u{1}";
         assert!(client.to_server_path(legacy).is_err() && client.for_descendants(legacy).is_err());
         assert!(

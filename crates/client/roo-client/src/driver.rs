@@ -97,7 +97,7 @@ pub(crate) fn spawn(hosts: Hosts, options: Options, hub: Hub, opener: Option<Ope
             // Short enough to report a failed lookup before the first connection is given up.
             wait: options
                 .connect_timeout
-                .min(options.first_connection_wait / 2),
+                .min(options.first_connection_timeout / 2),
             name_server: options.name_server,
         },
         dialer: Dialer::new(&options, opener),

@@ -92,7 +92,7 @@ pub enum ErrorKind {
     AuthFailed,
     /// The SASL login failed, which ended the session. Contains the reason.
     LoginFailed(String),
-    /// The call took longer than `Options::request_timeout`.
+    /// The call took longer than `Options::with_request_timeout`.
     TimedOut,
     /// The client is closed.
     Closed,
@@ -112,7 +112,7 @@ pub enum ErrorKind {
     TooLarge {
         /// Size of the packet in bytes.
         bytes: usize,
-        /// The limit in bytes: `Options::max_packet_bytes` for requests, `Options::max_reply_bytes`
+        /// The limit in bytes: `Options::with_max_packet_bytes` for requests, `Options::with_max_reply_bytes`
         /// for replies.
         limit: usize,
     },

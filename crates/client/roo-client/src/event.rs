@@ -84,6 +84,7 @@ pub struct Change {
 
 /// Why a watch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum WatchEnd {
     /// The session has expired.
     SessionExpired,
@@ -93,7 +94,7 @@ pub enum WatchEnd {
     Removed,
     /// Authentication failed, which ended the session.
     AuthFailed,
-    /// More than `Options::watch_buffer_max` events were unread, or there was no memory for them.
+    /// More than `Options::with_max_buffered_events` events were unread, or there was no memory for them.
     Lagged,
 }
 

@@ -59,6 +59,7 @@ impl RefreshTimer {
 
 /// Changes that were made together: by one request, one multi, or the end of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Transaction {
     /// The position after these changes, with their zxid. Pass it to [`Feed::since`] to resume.
     pub position: Position,

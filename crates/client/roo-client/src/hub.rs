@@ -100,7 +100,7 @@ impl fmt::Debug for BackgroundTasks {
     }
 }
 
-/// The driver's end of a [`crate::Client`]. See [`crate::Client::detached`].
+/// The driver's end of a [`crate::Client`]. See `detached`.
 #[derive(Debug)]
 pub struct Hub {
     commands: mpsc::UnboundedReceiver<Command>,
@@ -140,7 +140,7 @@ pub(crate) fn create_pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
         state: Arc::clone(&state),
         chroot: hosts.chroot.clone(),
         packet_bytes_max: options.max_packet_bytes,
-        watch_buffer: (options.watch_buffer_max, options.event_memory.clone()),
+        watch_buffer: (options.max_buffered_events, options.event_memory.clone()),
     };
     let hub = Hub {
         commands,

@@ -33,7 +33,7 @@
 //!   in flight fails, and [`Error::outcome_unknown`] says whether it may have taken effect.
 //!   [`Client::session_events`] reports lost connections: a lock holder should stop relying on its
 //!   lock at [`SessionState::Disconnected`], and must at [`SessionState::Expired`].
-//! - Watches are futures ([`OneWatch`]) and streams ([`WatchStream`]). Both survive reconnects. A
+//! - Watches are futures ([`OneshotWatch`]) and streams ([`WatchStream`]). Both survive reconnects. A
 //!   stream reports a reconnect as [`EventKind::Gap`], because only RooKeeper replays the changes
 //!   made in the meantime, and only recent ones. A [`feed`] reports every change exactly once, or
 //!   fails.
@@ -49,8 +49,8 @@
 //!
 //! # Security
 //!
-//! `Options::tls` encrypts the connections, and checks the servers' certificates against the names
-//! in the connect string. [`Options::login`] logs in with SASL on each connection, before any other
+//! `Options::with_tls` encrypts the connections, and checks the servers' certificates against the names
+//! in the connect string. [`Options::with_login`] logs in with SASL on each connection, before any other
 //! request. If no server can be trusted or the login fails, [`Client::connect`] returns at once
 //! with an error that says what to do.
 //!
@@ -58,35 +58,39 @@
 //!
 //! | feature | default | what it does |
 //! |---|---|---|
-//! | `driver` | yes | [`Client::connect`], with sockets and timers from tokio. Without it there is only [`Client::detached`], for other runtimes and for simulation |
+//! | `driver` | yes | [`Client::connect`], with sockets and timers from tokio |
 //! | `dns-srv` | no | connect strings of the form `dns-srv://name`, resolved with hickory-resolver |
-//! | `tls` | no | `Options::tls`, with rustls; certificates and keys from PEM files or Java's key stores |
+//! | `tls` | no | `Options::with_tls`, with rustls; certificates and keys from PEM files or Java's key stores |
 //! | `sasl` | no | constructors for [`Login`]: Kerberos, DIGEST-MD5 and SCRAM-SHA-256 |
-//!
-//! # Modules, in reading order
-//!
-//! Each module uses only the modules listed before it.
-//!
-//! - `types`: parameters and results of operations
-//! - `event`: watch events
-//! - `error`: [`Error`], classified by what the caller can do
-//! - [`acls`]: common access control lists
-//! - `multi`: [`Multi`] and [`MultiRead`]
-//! - [`hosts`]: connect strings
-//! - `revision`: [`Revision`], for conditional changes
-//! - `login`, `options`: [`Login`] and [`Options`]
-//! - `state`: [`SessionState`] and its stream
-//! - [`session`]: the state machine that makes all decisions but does no I/O
-//! - `hub`: the [`Hub`] between callers and that state machine
-//! - `watch`: [`OneWatch`] and [`WatchStream`]
-//! - `driver`: sockets and timers on tokio
-//! - `client`: [`Client`] and its operations
-//! - [`feed`]: every change in a subtree, with its data
-//! - [`subtree`]: reads, follows, compares and writes whole subtrees
-//! - [`recipes`]: locks, queues and other coordination, built on the public operations
+
+// The modules, in reading order.
+//
+// Each module uses only the modules listed before it.
+//
+// - `types`: parameters and results of operations
+// - `event`: watch events
+// - `error`: `Error`, classified by what the caller can do
+// - `acls`: common access control lists
+// - `multi`: `Multi` and `MultiRead`
+// - `hosts`: connect strings
+// - `revision`: `Revision`, for conditional changes
+// - `login`, `options`: `Login` and `Options`
+// - `state`: `SessionState` and its stream
+// - `session`: the state machine that makes all decisions but does no I/O
+// - `hub`: the `Hub` between callers and that state machine
+// - `watch`: `OneshotWatch` and `WatchStream`
+// - `driver`: sockets and timers on tokio
+// - `client`: `Client` and its operations
+// - `feed`: every change in a subtree, with its data
+// - `subtree`: reads, follows, compares and writes whole subtrees
+// - `recipes`: locks, queues and other coordination, built on the public operations
 
 #![warn(missing_docs)]
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "internals"),
+    allow(dead_code, unreachable_pub, unused_imports)
+)]
 
 pub mod acls;
 mod client;
@@ -95,15 +99,18 @@ mod driver;
 mod error;
 mod event;
 pub mod feed;
-pub mod hosts;
+mod hosts;
 mod hub;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub mod internals;
 mod login;
 mod multi;
 mod options;
 mod position;
 pub mod recipes;
 mod revision;
-pub mod session;
+mod session;
 mod state;
 pub mod subtree;
 mod types;
@@ -122,18 +129,18 @@ pub use client::{AdminReply, Client};
 #[cfg(feature = "driver")]
 pub use driver::{Duplex, four_letter_word};
 pub use error::{Error, ErrorKind, Result};
-pub use event::{EventKind, EventMemory, HeldEvent, WatchEnd, WatchEvent, WatchKind, WatchMode};
-pub use hub::Hub;
+pub use event::{EventKind, WatchEnd, WatchEvent, WatchKind, WatchMode};
+
 pub use login::Login;
 pub use multi::{Multi, MultiRead, OpResult, ReadResult};
-pub use options::{BackOff, Credentials, Options};
+pub use options::{Backoff, Credentials, Options};
 pub use revision::Revision;
 pub use state::{SessionEvents, SessionState};
 pub use types::{
     Children, ChildrenPage, CreateOptions, Created, Node, NodeKind, Quota, QuotaStatus, Reconfig,
     Version,
 };
-pub use watch::{OneWatch, WatchStream};
+pub use watch::{OneshotWatch, WatchStream};
 
 /// Compiles the examples in the README.
 #[cfg(all(doctest, feature = "tls", feature = "sasl"))]

@@ -13,7 +13,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Credentials for a SASL login; see `Options::login`. Unlike with `Options::auth`, the password
+/// Credentials for a SASL login; see `Options::with_login`. Unlike with `Options::with_auth`, the password
 /// isn't sent to the server, and the server proves its identity too.
 ///
 /// Its constructors need the feature `sasl`.

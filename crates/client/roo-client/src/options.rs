@@ -11,51 +11,126 @@ use roo_proto::ids::SessionId;
 use crate::event::EventMemory;
 use crate::login::Login;
 
-/// Options for a session. Set the fields that matter and take the rest from `Default`.
+/// Options for a session. Start with `Options::default()`, and change what matters.
 ///
 /// ```
 /// use std::time::Duration;
-/// let options = roo_client::Options {
-///     session_timeout: Duration::from_secs(10),
-///     ..Default::default()
-/// };
+/// let options = roo_client::Options::default().with_session_timeout(Duration::from_secs(10));
 /// ```
 #[derive(Clone)]
 pub struct Options {
+    pub(crate) session_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) request_timeout: Option<Duration>,
+    pub(crate) first_connection_timeout: Duration,
+    pub(crate) read_only: bool,
+    pub(crate) max_packet_bytes: usize,
+    pub(crate) max_reply_bytes: usize,
+    pub(crate) max_in_flight: usize,
+    pub(crate) max_buffered_events: usize,
+    pub(crate) event_memory: Option<EventMemory>,
+    pub(crate) backoff: Backoff,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: Option<std::sync::Arc<roo_tls::ClientTls>>,
+    pub(crate) login: Option<Login>,
+    pub(crate) auth: Vec<(String, Vec<u8>)>,
+    pub(crate) seed: Option<u64>,
+    pub(crate) name_server: Option<SocketAddr>,
+    pub(crate) credentials: Option<Credentials>,
+}
+
+impl Options {
     /// How long the servers keep the session alive without hearing from the client. They may
     /// negotiate another value, see [`crate::Client::session_timeout`]. Default 30 s; servers
     /// usually allow 2 to 20 of their ticks, each of which is 2 s or 3 s long.
-    pub session_timeout: Duration,
+    #[must_use]
+    pub fn with_session_timeout(mut self, session_timeout: Duration) -> Self {
+        self.session_timeout = session_timeout;
+        self
+    }
+
     /// How long one connection attempt may take, including the handshake. The client shortens it if
     /// it has to reach another server before the session times out. Default 5 s.
-    pub connect_timeout: Duration,
-    /// How long a call may take, including the wait for a connection. `None`, the default, means no
-    /// limit: a call then waits as long as the session lives.
-    pub request_timeout: Option<Duration>,
+    #[must_use]
+    pub fn with_connect_timeout(mut self, connect_timeout: Duration) -> Self {
+        self.connect_timeout = connect_timeout;
+        self
+    }
+
+    /// How long a call may take, including the wait for a connection. By default, a call
+    /// waits as long as the session lives.
+    #[must_use]
+    pub fn with_request_timeout(mut self, request_timeout: Duration) -> Self {
+        self.request_timeout = Some(request_timeout);
+        self
+    }
+
     /// How long [`crate::Client::connect`] keeps trying before it fails. Default 30 s.
-    pub first_connection_wait: Duration,
+    #[must_use]
+    pub fn with_first_connection_timeout(mut self, first_connection_timeout: Duration) -> Self {
+        self.first_connection_timeout = first_connection_timeout;
+        self
+    }
+
     /// Whether to accept a read-only server (one without a quorum). The client keeps looking for a
     /// server with a quorum. Default false.
-    pub read_only: bool,
+    #[must_use]
+    pub fn with_read_only(mut self, read_only: bool) -> Self {
+        self.read_only = read_only;
+        self
+    }
+
     /// The size limit for requests, in bytes; `jute.maxbuffer` on the servers. Default 1 048 575,
     /// like the servers' default. The client rejects a larger request itself, since a server would
     /// close the connection.
-    pub max_packet_bytes: usize,
+    #[must_use]
+    pub fn with_max_packet_bytes(mut self, max_packet_bytes: usize) -> Self {
+        self.max_packet_bytes = max_packet_bytes;
+        self
+    }
+
     /// The size limit for replies, in bytes. A larger reply is skipped, and its call fails. Default
     /// 64 MiB.
-    pub max_reply_bytes: usize,
+    #[must_use]
+    pub fn with_max_reply_bytes(mut self, max_reply_bytes: usize) -> Self {
+        self.max_reply_bytes = max_reply_bytes;
+        self
+    }
+
     /// How many calls may be in flight at once; further calls are queued. Default 1000.
-    pub in_flight_max: usize,
+    #[must_use]
+    pub fn with_max_in_flight(mut self, max_in_flight: usize) -> Self {
+        self.max_in_flight = max_in_flight;
+        self
+    }
+
     /// How many unread events a [`crate::WatchStream`] buffers. If there are more, the stream ends
     /// with [`crate::WatchEnd::Lagged`]. Default 65 536.
-    pub watch_buffer_max: usize,
+    #[must_use]
+    pub fn with_max_buffered_events(mut self, max_buffered_events: usize) -> Self {
+        self.max_buffered_events = max_buffered_events;
+        self
+    }
+
     /// Limits the memory for the unread events of all [`crate::WatchStream`]s together. Several
-    /// clients can share it. `None`, the default, means no limit.
-    pub event_memory: Option<EventMemory>,
+    /// clients can share it. By default, there is no limit.
+    #[doc(hidden)]
+    #[cfg(feature = "internals")]
+    #[must_use]
+    pub fn with_event_memory(mut self, event_memory: EventMemory) -> Self {
+        self.event_memory = Some(event_memory);
+        self
+    }
+
     /// The pauses between connection attempts.
-    pub back_off: BackOff,
+    #[must_use]
+    pub fn with_backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = backoff;
+        self
+    }
+
     /// Encrypts the connections and checks the servers' certificates, which must contain the names
-    /// or addresses in the connect string. `None`, the default, connects in plain text.
+    /// or addresses in the connect string. By default, connections are in plain text.
     ///
     /// ```no_run
     /// use roo_client::{Client, ClientTls, Options, StoreSettings, TlsSettings};
@@ -67,31 +142,57 @@ pub struct Options {
     ///     ..TlsSettings::default()
     /// };
     /// let (tls, _warnings) = ClientTls::load(settings)?;
-    /// let options = Options {
-    ///     tls: Some(tls.into()),
-    ///     ..Options::default()
-    /// };
+    /// let options = Options::default().with_tls(tls);
     /// let client = Client::connect("zk1.example.com:2281", options).await?;
     /// # Ok(())
     /// # }
     /// ```
     #[cfg(feature = "tls")]
-    pub tls: Option<std::sync::Arc<roo_tls::ClientTls>>,
-    /// The credentials for a SASL login on each connection, before any other request. `None`, the
-    /// default, doesn't log in. Needs the feature `sasl`.
-    pub login: Option<Login>,
-    /// Authentication data to send on each connection: scheme and data, for example `digest` and
+    #[must_use]
+    pub fn with_tls(mut self, tls: impl Into<std::sync::Arc<roo_tls::ClientTls>>) -> Self {
+        self.tls = Some(tls.into());
+        self
+    }
+
+    /// The credentials for a SASL login on each connection, before any other request. Needs
+    /// the feature `sasl`.
+    #[must_use]
+    pub fn with_login(mut self, login: Login) -> Self {
+        self.login = Some(login);
+        self
+    }
+
+    /// Adds credentials to send on each connection: scheme and data, for example `digest` and
     /// `user:password`. The servers see the password, and without TLS so does the network.
-    pub auth: Vec<(String, Vec<u8>)>,
+    #[must_use]
+    pub fn with_auth(mut self, scheme: impl Into<String>, data: impl Into<Vec<u8>>) -> Self {
+        self.auth.push((scheme.into(), data.into()));
+        self
+    }
+
     /// The random seed for the order in which servers are tried, the back-off jitter, and
-    /// [`crate::Client::unique`]. `None`, the default, uses a random seed.
-    pub seed: Option<u64>,
-    /// The name server that resolves `dns-srv://name`, for example Consul's at port 8600. `None`,
-    /// the default, uses the system's name servers.
-    pub name_server: Option<SocketAddr>,
-    /// A session to resume, from [`crate::Client::credentials`] of an earlier client. `None` starts
-    /// a new session.
-    pub credentials: Option<Credentials>,
+    /// the names of the recipes' nodes. By default, it's random.
+    #[must_use]
+    pub fn with_seed(mut self, seed: u64) -> Self {
+        self.seed = Some(seed);
+        self
+    }
+
+    /// The name server that resolves `dns-srv://name`, for example Consul's at port 8600. By
+    /// default, the system's name servers are used.
+    #[must_use]
+    pub fn with_name_server(mut self, name_server: SocketAddr) -> Self {
+        self.name_server = Some(name_server);
+        self
+    }
+
+    /// A session to resume, from [`crate::Client::credentials`] of an earlier client. By default,
+    /// a new session starts.
+    #[must_use]
+    pub fn with_credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
+        self
+    }
 }
 
 impl Default for Options {
@@ -100,14 +201,14 @@ impl Default for Options {
             session_timeout: Duration::from_secs(30),
             connect_timeout: Duration::from_secs(5),
             request_timeout: None,
-            first_connection_wait: Duration::from_secs(30),
+            first_connection_timeout: Duration::from_secs(30),
             read_only: false,
             max_packet_bytes: 0xf_ffff,
             max_reply_bytes: 64 << 20,
-            in_flight_max: 1000,
-            watch_buffer_max: 65_536,
+            max_in_flight: 1000,
+            max_buffered_events: 65_536,
             event_memory: None,
-            back_off: BackOff::default(),
+            backoff: Backoff::default(),
             #[cfg(feature = "tls")]
             tls: None,
             login: None,
@@ -129,14 +230,14 @@ impl fmt::Debug for Options {
             .field("session_timeout", &self.session_timeout)
             .field("connect_timeout", &self.connect_timeout)
             .field("request_timeout", &self.request_timeout)
-            .field("first_connection_wait", &self.first_connection_wait)
+            .field("first_connection_timeout", &self.first_connection_timeout)
             .field("read_only", &self.read_only)
             .field("max_packet_bytes", &self.max_packet_bytes)
             .field("max_reply_bytes", &self.max_reply_bytes)
-            .field("in_flight_max", &self.in_flight_max)
-            .field("watch_buffer_max", &self.watch_buffer_max)
+            .field("max_in_flight", &self.max_in_flight)
+            .field("max_buffered_events", &self.max_buffered_events)
             .field("event_memory", &self.event_memory)
-            .field("back_off", &self.back_off)
+            .field("backoff", &self.backoff)
             .field("auth", &schemes)
             .field("name_server", &self.name_server)
             .field("credentials", &self.credentials)
@@ -145,6 +246,25 @@ impl fmt::Debug for Options {
 }
 
 impl Options {
+    /// See [`Self::with_connect_timeout`].
+    #[must_use]
+    pub const fn connect_timeout(&self) -> Duration {
+        self.connect_timeout
+    }
+
+    /// See [`Self::with_login`].
+    #[must_use]
+    pub const fn login(&self) -> Option<&Login> {
+        self.login.as_ref()
+    }
+
+    /// See [`Self::with_tls`].
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub const fn tls(&self) -> Option<&std::sync::Arc<roo_tls::ClientTls>> {
+        self.tls.as_ref()
+    }
+
     /// Whether connections use TLS.
     pub(crate) const fn is_encrypted(&self) -> bool {
         #[cfg(feature = "tls")]
@@ -163,14 +283,14 @@ impl Options {
 /// double up to `max`; each is shortened by a random amount of up to a half. After a lost
 /// connection, no pause is longer than a sixth of the session timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BackOff {
+pub struct Backoff {
     /// The pause after the first round. Default 100 ms.
     pub first: Duration,
     /// The longest pause. Default 5 s.
     pub max: Duration,
 }
 
-impl Default for BackOff {
+impl Default for Backoff {
     fn default() -> Self {
         Self {
             first: Duration::from_millis(100),

@@ -207,7 +207,7 @@ pub struct Call {
     pub watch: Option<Box<NewWatch>>,
     /// The kind and the server path of the watches that the call removes if it succeeds.
     pub unwatch: Option<Box<(watches::Unwatching, String)>>,
-    /// Whether the call is exempt from `Options::request_timeout`.
+    /// Whether the call is exempt from `Options::with_request_timeout`.
     pub has_no_timeout: bool,
 }
 
@@ -265,7 +265,7 @@ pub enum Effect {
         address: SocketAddr,
     },
     /// Calculate the next message of the SASL login. The result is [`Event::LoginStepped`]. Only
-    /// sessions with `Options::login` need this.
+    /// sessions with `Options::with_login` need this.
     LogIn {
         /// The connection.
         link: LinkId,
@@ -278,7 +278,7 @@ pub enum Effect {
     Tell(Notice),
 }
 
-/// A notice for callers, usually passed on by [`crate::Hub::tell`].
+/// A notice for callers, usually passed on by `Hub::tell`.
 #[derive(Clone, Debug)]
 pub enum Notice {
     /// A call is over.
@@ -351,7 +351,7 @@ pub struct Status {
     pub end: Option<ErrorKind>,
 }
 
-/// The state machine of a session; see the [module](self).
+/// The state machine of a session.
 #[derive(Debug)]
 pub struct Session {
     options: Options,
@@ -450,7 +450,7 @@ impl Session {
         effects.push(Effect::Resolve);
         Self {
             auths: auths.collect(),
-            connecting: Connecting::new(now.after(options.first_connection_wait)),
+            connecting: Connecting::new(now.after(options.first_connection_timeout)),
             is_known_to_quorum: credentials.is_some(),
             options,
             rng: Rng::with_seed(seed),

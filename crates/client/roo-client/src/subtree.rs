@@ -27,8 +27,9 @@ mod follow;
 mod image;
 mod monitor;
 mod read;
-mod search;
-mod write;
+pub(crate) mod search;
+pub(crate) mod sequence;
+pub(crate) mod write;
 
 use std::collections::BTreeMap;
 
@@ -43,8 +44,7 @@ pub use follow::Follower;
 pub use image::{Nodes, Size, snapshot, snapshot_within};
 pub use monitor::{Monitor, Update};
 pub use read::{Listing, entries, read, read_entry, read_nodes};
-pub use search::{data_contains, name_matches};
-pub use write::{Atomicity, Change, PartialWrite, check_size, write};
+pub use write::{Atomicity, Change, PartialWrite, write};
 
 /// Nodes by their paths, so parents come before their children.
 pub type Subtree = BTreeMap<String, Entry>;
@@ -117,21 +117,4 @@ impl EntryRef<'_> {
     pub fn is_ephemeral(&self) -> bool {
         self.kind == Some(NodeKind::Ephemeral)
     }
-}
-
-/// The child that restores use for [`Change::AdvanceSequence`].
-pub const COUNTER_CHILD: &str = "roo-restore-counter";
-
-/// The sequence number of a node's next sequential child, which equals the number of children ever
-/// created. `cversion` is creations plus deletions, and `num_children` is creations minus
-/// deletions, so their mean is the number of creations.
-#[must_use]
-pub fn next_sequence(stat: &Stat) -> i64 {
-    i64::midpoint(stat.cversion.into(), stat.num_children.into())
-}
-
-/// The number of components in a path; 0 for the root.
-#[must_use]
-pub fn depth(path: &str) -> usize {
-    path.trim_end_matches('/').matches('/').count()
 }

@@ -87,6 +87,7 @@ impl NodeKind {
 /// How to create a node. A `NodeKind` converts into it, with an ACL that permits everything to
 /// everybody.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CreateOptions {
     /// The kind of node.
     pub kind: NodeKind,
@@ -146,6 +147,7 @@ impl From<i32> for Version {
 
 /// A newly created node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Created {
     /// The path, including the counter of a sequential node.
     pub path: String,
@@ -177,6 +179,7 @@ impl Node {
 
 /// The children of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Children {
     /// The children's names (not paths), unordered.
     pub names: Vec<String>,
@@ -186,6 +189,7 @@ pub struct Children {
 
 /// Some of a node's children, from [`Client::children_page`](crate::Client::children_page).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ChildrenPage {
     /// The children's names (not paths), oldest first.
     pub names: Vec<String>,
@@ -225,6 +229,7 @@ pub struct Quota {
 
 /// The quota and the current usage of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct QuotaStatus {
     /// The limits.
     pub limits: Quota,

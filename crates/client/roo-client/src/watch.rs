@@ -18,13 +18,13 @@ use crate::session::{Event, WatcherId};
 /// reports a change made while the client was disconnected. Dropping it removes the watch.
 #[derive(Debug)]
 #[must_use = "dropping a watch removes it"]
-pub struct OneWatch {
+pub struct OneshotWatch {
     id: WatcherId,
     event: oneshot::Receiver<Result<WatchEvent, WatchEnd>>,
     commands: WeakCommands,
 }
 
-impl OneWatch {
+impl OneshotWatch {
     pub(crate) fn new(id: WatcherId, commands: WeakCommands) -> (Self, Watcher) {
         let (sender, event) = oneshot::channel();
         let watch = Self {
@@ -40,7 +40,7 @@ impl OneWatch {
     }
 }
 
-impl Future for OneWatch {
+impl Future for OneshotWatch {
     type Output = Result<WatchEvent, WatchEnd>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -53,7 +53,7 @@ impl Future for OneWatch {
     }
 }
 
-impl Drop for OneWatch {
+impl Drop for OneshotWatch {
     fn drop(&mut self) {
         let is_pending = !self.event.is_terminated()
             && matches!(
@@ -105,11 +105,13 @@ impl WatchStream {
     /// Returns the next event, or `None` after the last one; [`WatchStream::end`] then says why.
     /// This method is cancel-safe.
     pub async fn next(&mut self) -> Option<WatchEvent> {
-        self.next_held().await.map(|(event, _)| event)
+        self.events.recv().await.map(|(event, _)| event)
     }
 
     /// Like [`WatchStream::next`], but also returns the event's reservation in the memory budget
-    /// [`crate::Options::event_memory`]. Keep the reservation for as long as you keep the event.
+    /// [`crate::Options::with_event_memory`]. Keep the reservation for as long as you keep the event.
+    #[doc(hidden)]
+    #[cfg(feature = "internals")]
     pub async fn next_held(&mut self) -> Option<(WatchEvent, Option<HeldEvent>)> {
         self.events.recv().await
     }

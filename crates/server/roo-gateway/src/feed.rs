@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use roo_client::feed::{Feed, Position, Transaction};
+use roo_client::internals::HeldEvent;
 use roo_client::subtree::{self, Size};
-use roo_client::{Client, Error, ErrorKind, HeldEvent, Node};
+use roo_client::{Client, Error, ErrorKind, Node};
 
 use crate::fair_semaphore::Permit;
 use crate::gateway::{RequestContext, ResponsePermit, ResponseSize};

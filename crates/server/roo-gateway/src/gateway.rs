@@ -19,9 +19,8 @@ use futures_util::future::BoxFuture;
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use roo_base::caller::{Denied, network};
-use roo_client::{
-    Client, Credentials, Duplex, Error, EventMemory, HeldEvent, Id, Options, SessionId,
-};
+use roo_client::internals::{EventMemory, HeldEvent};
+use roo_client::{Client, Credentials, Duplex, Error, Id, Options, SessionId};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -267,11 +266,10 @@ impl Gateway {
         timeout: Duration,
         credentials: Option<Credentials>,
     ) -> Result<Client, Error> {
-        let options = Options {
-            session_timeout: timeout,
-            credentials,
-            ..self.options(caller)
-        };
+        let mut options = self.options(caller).with_session_timeout(timeout);
+        if let Some(credentials) = credentials {
+            options = options.with_credentials(credentials);
+        }
         self.open(caller, options).await
     }
 
@@ -308,19 +306,17 @@ impl Gateway {
     }
 
     fn options(&self, caller: &Caller) -> Options {
-        Options {
-            session_timeout: SHARED_TIMEOUT,
-            connect_timeout: CONNECT_TIMEOUT,
-            first_connection_wait: CONNECT_TIMEOUT,
-            request_timeout: Some(CALL_TIMEOUT),
-            max_packet_bytes: self.server.request_bytes,
-            watch_buffer_max: EVENTS_MAX,
-            event_memory: Some(EventMemory::new(
+        Options::default()
+            .with_session_timeout(SHARED_TIMEOUT)
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_first_connection_timeout(CONNECT_TIMEOUT)
+            .with_request_timeout(CALL_TIMEOUT)
+            .with_max_packet_bytes(self.server.request_bytes)
+            .with_max_buffered_events(EVENTS_MAX)
+            .with_event_memory(EventMemory::new(
                 self.event_memory_reserver(caller.address.ip()),
-            )),
-            read_only: true,
-            ..Options::default()
-        }
+            ))
+            .with_read_only(true)
     }
 
     /// Returns a function that reserves memory for a watch event of the caller at `address`. If it

@@ -8,9 +8,10 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use hyper::StatusCode;
+use roo_client::internals::HeldEvent;
 use roo_client::{
-    Acl, Client, CreateOptions, ErrorKind, HeldEvent, Id, Multi, Node, NodeKind, OpResult,
-    Revision, Stat, Version, WatchEvent, WatchMode, acls,
+    Acl, Client, CreateOptions, ErrorKind, Id, Multi, Node, NodeKind, OpResult, Revision, Stat,
+    Version, WatchEvent, WatchMode, acls,
 };
 
 use crate::gateway::{RequestContext, ResponsePermit, ResponseSize};

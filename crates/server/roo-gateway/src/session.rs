@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable, FutureExt as _};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, StreamExt as _};
 use hyper::StatusCode;
-use roo_client::{Client, Credentials, HeldEvent, SessionState, WatchEvent};
+use roo_client::internals::HeldEvent;
+use roo_client::{Client, Credentials, SessionState, WatchEvent};
 
 use crate::fair_semaphore::Permit;
 use crate::feed::{FeedEvent, FeedRequest};

@@ -382,10 +382,7 @@ async fn losses(cases: &Cases, proxy: &str, control: &str, other: &Client) -> Re
     }
     let second = Client::connect(
         proxy,
-        Options {
-            credentials: Some(client.credentials()),
-            ..Options::default()
-        },
+        Options::default().with_credentials(client.credentials()),
     );
     let second = second.await?;
     let owner = second.get("/live").await?.stat.ephemeral_owner;
@@ -393,10 +390,7 @@ async fn losses(cases: &Cases, proxy: &str, control: &str, other: &Client) -> Re
     second.close().await?;
     cases.check("closed", other.exists("/live").await?.is_none());
 
-    let short = Options {
-        session_timeout: Duration::from_secs(5),
-        ..Options::default()
-    };
+    let short = Options::default().with_session_timeout(Duration::from_secs(5));
     let client = Client::connect(proxy, short).await?;
     client.create("/dead", "", NodeKind::Ephemeral).await?;
     let (_, watch) = client.exists_and_watch("/dead").await?;

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use roo_client::recipes::Group;
-use roo_client::{BackOff, Client, Options};
+use roo_client::{Backoff, Client};
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 
@@ -218,16 +218,16 @@ async fn live(user: &User<'_>, number: u64) -> Result<()> {
 
 async fn work(user: &User<'_>, number: u64) -> Result<()> {
     let access = &user.context.access;
-    let options = Options {
-        session_timeout: SESSION_TIMEOUT,
-        connect_timeout: SESSION_TIMEOUT / 4,
-        first_connection_wait: END_TIMEOUT,
-        back_off: BackOff {
+    let options = access
+        .options
+        .clone()
+        .with_session_timeout(SESSION_TIMEOUT)
+        .with_connect_timeout(SESSION_TIMEOUT / 4)
+        .with_first_connection_timeout(END_TIMEOUT)
+        .with_backoff(Backoff {
             first: Duration::from_millis(5),
             max: Duration::from_millis(200),
-        },
-        ..access.options.clone()
-    };
+        });
     let client = Client::connect(&access.hosts, options).await?;
     let life = UserProcess {
         user,

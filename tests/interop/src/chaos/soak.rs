@@ -129,11 +129,9 @@ impl Soak {
         };
         let access = Access {
             hosts: hosts(&secure.iter().map(local).collect::<Vec<_>>()),
-            options: Options {
-                tls: Some(Arc::new(ClientTls::load(settings)?.0)),
-                login: Some(Login::scram_sha_256(USER, PASSWORD)),
-                ..Options::default()
-            },
+            options: Options::default()
+                .with_tls(ClientTls::load(settings)?.0)
+                .with_login(Login::scram_sha_256(USER, PASSWORD)),
         };
         let soak = Self {
             dir: dir.to_owned(),

@@ -102,11 +102,9 @@ fn items(state: &SharedState, participants: usize) -> Result<()> {
 }
 
 fn named(layout: Layout) -> ContenderOptions {
-    ContenderOptions {
-        layout,
-        identifier: NAME.into(),
-        ..ContenderOptions::default()
-    }
+    ContenderOptions::default()
+        .with_layout(layout)
+        .with_identifier(NAME)
 }
 
 /// Polls a condition; needed only because other processes communicate through files.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use roo_client::{Client, ErrorKind, Node, NodeKind, OneWatch, Result, Version};
+use roo_client::{Client, ErrorKind, Node, NodeKind, OneshotWatch, Result, Version};
 
 use super::barriers::{GATE, GROUP};
 use super::followers::TreeView;
@@ -149,7 +149,7 @@ fn there<T>(found: Result<T>) -> Result<Option<T>> {
 #[derive(Debug)]
 pub(super) struct LateWatcher {
     client: Client,
-    watch: Option<OneWatch>,
+    watch: Option<OneshotWatch>,
 }
 
 impl LateWatcher {

@@ -129,10 +129,7 @@ fn caches_get_the_restored_data_in_the_same_session() {
     let mut cluster = servers(dir.path(), 1, &["maxSessionTimeout=600000"]);
     let hosts = cluster[0].address().to_string();
     let scenario = async {
-        let options = Options {
-            session_timeout: LONG_TIMEOUT,
-            ..Options::default()
-        };
+        let options = Options::default().with_session_timeout(LONG_TIMEOUT);
         let client = Client::connect(&hosts, options).await.unwrap();
         back_up_and_break(&cluster);
         let mut cache = ConfigCache::open(&client, "/conf").await.unwrap();

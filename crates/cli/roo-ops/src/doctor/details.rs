@@ -55,7 +55,7 @@ pub(super) async fn check_with_details(
 /// Whether a server that isn't on loopback serves this command, although it has no credentials.
 async fn serves_strangers(connect: &ConnectArguments) -> Result<bool, Failure> {
     let options = connect.options()?;
-    if options.login.is_some() || options.tls.is_some_and(|it| it.certificate().is_some()) {
+    if options.login().is_some() || options.tls().is_some_and(|it| it.certificate().is_some()) {
         return Ok(false);
     }
     connect

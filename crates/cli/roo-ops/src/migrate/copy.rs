@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use roo_client::hosts;
+use roo_client::internals::hosts;
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Exit, Failure};
 use roo_shell::output::Output;

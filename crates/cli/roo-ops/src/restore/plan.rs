@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roo_backup::object::Digest;
-use roo_client::subtree::{
-    Change, ChangedParts, Difference, EntryRef, Source, diff, next_sequence,
-};
+use roo_client::internals::next_sequence;
+use roo_client::subtree::{Change, ChangedParts, Difference, EntryRef, Source, diff};
 use roo_client::{Bytes, Stat};
 use roo_proto::path::{QUOTA, QUOTA_LIMITS, ZOOKEEPER, is_under, split};
 use roo_shell::terminal;
@@ -123,7 +122,7 @@ impl Plan {
     }
 
     fn advance_sequence(&mut self, path: &str, count: u32) {
-        let child = roo_client::subtree::COUNTER_CHILD.to_owned();
+        let child = roo_client::internals::COUNTER_CHILD.to_owned();
         self.push_change(path, Change::AdvanceSequence { child, count });
     }
 

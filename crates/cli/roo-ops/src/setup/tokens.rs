@@ -124,7 +124,7 @@ pub(super) async fn create(
     let expires_at = now.saturating_add(options.ttl.as_millis().try_into().unwrap_or(i64::MAX));
     let token = connect
         .with_client(async |client| {
-            let ca = connect.options()?.tls.and_then(|tls| {
+            let ca = connect.options()?.tls().and_then(|tls| {
                 fs::read_to_string(&tls.settings().trust_store.as_ref()?.path).ok()
             });
             let ca_hash = hash(&ca.ok_or_else(|| Failure::failed(NOT_OPERATOR))?);

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
 use roo_client::{Login, Options};
@@ -147,7 +146,7 @@ impl SecurityArguments {
     }
 
     /// Adds TLS, the login and the credentials to the client's options.
-    pub(crate) fn apply(&self, options: &mut Options) -> Result<(), Failure> {
+    pub(crate) fn apply(&self, options: Options) -> Result<Options, Failure> {
         self.settings(&variable)?.apply(options)
     }
 
@@ -383,15 +382,17 @@ impl Settings {
         Ok(true)
     }
 
-    fn apply(mut self, options: &mut Options) -> Result<(), Failure> {
-        options.login = self.login()?;
-        // Credentials from `--auth`, which are already in `options`, go after the others.
-        self.auth.append(&mut options.auth);
-        options.auth = std::mem::take(&mut self.auth);
-        if self.is_secure == Some(true) {
-            options.tls = Some(Arc::new(load_tls(self.ssl.into_settings())?));
+    fn apply(self, mut options: Options) -> Result<Options, Failure> {
+        if let Some(login) = self.login()? {
+            options = options.with_login(login);
         }
-        Ok(())
+        for (scheme, data) in self.auth {
+            options = options.with_auth(scheme, data);
+        }
+        if self.is_secure == Some(true) {
+            options = options.with_tls(load_tls(self.ssl.into_settings())?);
+        }
+        Ok(options)
     }
 
     fn login(&self) -> Result<Option<Login>, Failure> {

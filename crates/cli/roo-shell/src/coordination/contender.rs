@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use roo_client::recipes::inspect::{Claim, Entry, LockState, Recipe, directories};
+use roo_client::internals::inspect::{Claim, Entry, LockState, Recipe, directories};
 use roo_client::{Client, ErrorKind};
 use roo_proto::path::join;
 use roo_units::parse_duration;

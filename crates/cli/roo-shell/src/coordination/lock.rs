@@ -1,8 +1,9 @@
 //! `roo lock`: runs a program while holding a distributed lock, or lists the lock's contenders.
 
 use roo_client::Client;
+use roo_client::internals::block_kazoo;
+use roo_client::recipes::Layout;
 use roo_client::recipes::{ContenderOptions, Lock, LockGuard};
-use roo_client::recipes::{Layout, block_kazoo};
 
 use super::contender::{self, ContenderArguments};
 use super::program;
@@ -68,11 +69,9 @@ async fn acquire(
     may_wait: bool,
 ) -> roo_client::Result<Option<LockGuard>> {
     let take = async |layout| {
-        let options = ContenderOptions {
-            identifier: arguments.id.clone().into(),
-            layout,
-            ..ContenderOptions::default()
-        };
+        let options = ContenderOptions::default()
+            .with_identifier(arguments.id.clone())
+            .with_layout(layout);
         let lock = Lock::with_options(client, &arguments.path, options);
         if may_wait {
             lock.acquire().await.map(Some)

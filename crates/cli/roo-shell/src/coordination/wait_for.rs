@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use roo_client::{Client, Error, ErrorKind, OneWatch, WatchEnd};
+use roo_client::{Client, Error, ErrorKind, OneshotWatch, WatchEnd};
 use roo_units::parse_duration;
 use serde_json::json;
 
@@ -42,7 +42,7 @@ enum Condition {
     /// The condition holds. If the node exists, this is its version.
     Met(Option<i32>),
     /// The condition doesn't hold; check again when this watch fires.
-    Unmet(OneWatch),
+    Unmet(OneshotWatch),
     /// The node was created between two requests of the check, so check again at once.
     Retry,
 }

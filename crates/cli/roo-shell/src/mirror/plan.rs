@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roo_client::subtree::name_matches;
+use roo_client::internals::name_matches;
 use sha2::{Digest, Sha256};
 
 /// Files by their relative path, with `/` as the separator.

@@ -3,7 +3,9 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use roo_client::{Client, EventKind, OneWatch, SessionState, WatchEnd, WatchEvent, WatchStream};
+use roo_client::{
+    Client, EventKind, OneshotWatch, SessionState, WatchEnd, WatchEvent, WatchStream,
+};
 use tokio::sync::mpsc;
 
 /// Maximum number of events that wait to be printed. More events wait in the client.
@@ -59,7 +61,7 @@ impl Events {
     }
 
     /// Forwards the event of a one-shot watch.
-    pub(super) fn forward_one_shot(&self, watch: OneWatch, source: Source, path: &str) {
+    pub(super) fn forward_one_shot(&self, watch: OneshotWatch, source: Source, path: &str) {
         let (sender, path, watch_id) = (self.sender.clone(), path.to_owned(), self.new_watch_id());
         tokio::spawn(async move {
             let event = match watch.await {

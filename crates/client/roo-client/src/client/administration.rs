@@ -10,6 +10,7 @@ use crate::session::OnLoss;
 
 /// The answer to [`Client::admin`].
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AdminReply {
     /// A JSON object. If its field `error` isn't null, the command has failed for that reason.
     pub json: String,

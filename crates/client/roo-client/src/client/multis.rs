@@ -57,7 +57,7 @@ impl Client {
         frame.len().saturating_sub(4)
     }
 
-    /// The size limit for requests, from `Options::max_packet_bytes`.
+    /// The size limit for requests, from `Options::with_max_packet_bytes`.
     pub(crate) fn packet_bytes_max(&self) -> usize {
         self.0.packet_bytes_max
     }

@@ -226,7 +226,7 @@ impl Client {
     }
 
     /// Returns the names of a node's children, and the node's metadata. For a node with very many
-    /// children, the reply may exceed `Options::max_reply_bytes`.
+    /// children, the reply may exceed `Options::with_max_reply_bytes`.
     ///
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read.

@@ -11,11 +11,11 @@ use crate::event::{WatchKind, WatchMode, Watcher};
 use crate::session::watches::{Unwatching, WatchedBy};
 use crate::session::{NewWatch, OnLoss};
 use crate::types::{Children, Node};
-use crate::watch::{OneWatch, WatchStream};
+use crate::watch::{OneshotWatch, WatchStream};
 
 impl Client {
-    fn new_one_shot_watch(&self, by: WatchedBy, server_path: &str) -> (OneWatch, WatchEffects) {
-        let (watch, watcher) = OneWatch::new(self.new_watcher(), self.0.weak.clone());
+    fn new_one_shot_watch(&self, by: WatchedBy, server_path: &str) -> (OneshotWatch, WatchEffects) {
+        let (watch, watcher) = OneshotWatch::new(self.new_watcher(), self.0.weak.clone());
         let new_watch = NewWatch {
             watcher: watch.id(),
             by,
@@ -29,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     /// Like [`Client::get`].
-    pub async fn get_and_watch(&self, path: &str) -> Result<(Node, OneWatch)> {
+    pub async fn get_and_watch(&self, path: &str) -> Result<(Node, OneshotWatch)> {
         let (call_info, server_path) = self.prepare_call("get", path)?;
         let (watch, effects) = self.new_one_shot_watch(WatchedBy::GetData, &server_path);
         let request = Request::GetData {
@@ -47,7 +47,7 @@ impl Client {
     ///
     /// # Errors
     /// Like [`Client::exists`].
-    pub async fn exists_and_watch(&self, path: &str) -> Result<(Option<Stat>, OneWatch)> {
+    pub async fn exists_and_watch(&self, path: &str) -> Result<(Option<Stat>, OneshotWatch)> {
         let (call_info, server_path) = self.prepare_call("exists", path)?;
         let (watch, effects) = self.new_one_shot_watch(WatchedBy::Exists, &server_path);
         let request = Request::Exists {
@@ -71,7 +71,7 @@ impl Client {
     ///
     /// # Errors
     /// Like [`Client::children`].
-    pub async fn children_and_watch(&self, path: &str) -> Result<(Children, OneWatch)> {
+    pub async fn children_and_watch(&self, path: &str) -> Result<(Children, OneshotWatch)> {
         let (call_info, server_path) = self.prepare_call("children", path)?;
         let (watch, effects) = self.new_one_shot_watch(WatchedBy::GetChildren, &server_path);
         let request = Request::GetChildren {
@@ -96,7 +96,7 @@ impl Client {
         self.watch_with_buffer(path, mode, None).await
     }
 
-    /// Like [`Client::watch`]. `unread_max` replaces `Options::watch_buffer_max`.
+    /// Like [`Client::watch`]. `unread_max` replaces `Options::with_max_buffered_events`.
     pub(crate) async fn watch_with_buffer(
         &self,
         path: &str,

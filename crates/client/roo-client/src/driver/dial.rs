@@ -1,4 +1,4 @@
-//! Opens connections, with TLS if `Options::tls` is set.
+//! Opens connections, with TLS if `Options::with_tls` is set.
 
 use std::io;
 use std::net::SocketAddr;
@@ -87,18 +87,18 @@ impl Dialer {
         Ok(Stream::Plain(stream))
     }
 
-    /// Sends a four-letter word (a text command such as `srvr`), and returns at most `bytes_max`
+    /// Sends a four-letter word (a text command such as `srvr`), and returns at most `max_bytes`
     /// bytes of the reply.
     pub(super) async fn send_command(
         &self,
         address: SocketAddr,
         name: &str,
         word: &str,
-        bytes_max: u64,
+        max_bytes: u64,
     ) -> Result<Vec<u8>, DialError> {
         let reply = match self.dial(address, name).await? {
-            Stream::Plain(stream) => send_command(stream, word, bytes_max).await,
-            Stream::Layered(stream) => send_command(stream, word, bytes_max).await,
+            Stream::Plain(stream) => send_command(stream, word, max_bytes).await,
+            Stream::Layered(stream) => send_command(stream, word, max_bytes).await,
         };
         reply.map_err(|error| DialError::from_io(&error))
     }
@@ -108,12 +108,12 @@ impl Dialer {
 async fn send_command(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     word: &str,
-    bytes_max: u64,
+    max_bytes: u64,
 ) -> io::Result<Vec<u8>> {
     stream.write_all(word.as_bytes()).await?;
     stream.flush().await?;
     let mut reply = Vec::new();
-    match stream.take(bytes_max).read_to_end(&mut reply).await {
+    match stream.take(max_bytes).read_to_end(&mut reply).await {
         // Some servers don't end TLS properly.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !reply.is_empty() => {}
         read => {

@@ -12,7 +12,7 @@ use crate::options::Options;
 const REPLY_BYTES_MAX: u64 = 4 << 20;
 
 /// Sends a four-letter word such as `srvr` to a server, `host:port`, and returns the answer. Uses
-/// `Options::tls`, and takes no longer than `Options::connect_timeout`.
+/// `Options::with_tls`, and takes no longer than `Options::with_connect_timeout`.
 ///
 /// # Errors
 /// [`ErrorKind::BadConnectString`], [`ErrorKind::Unreachable`], [`ErrorKind::Rejected`], and

@@ -14,17 +14,31 @@ pub use tree::{Change, ChangeKind, Tree};
 /// Size limits of a cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CacheLimits {
+    pub(crate) max_nodes: usize,
+    pub(crate) max_bytes: usize,
+}
+
+impl CacheLimits {
     /// Maximum number of nodes. Default 100 000.
-    pub nodes_max: usize,
+    #[must_use]
+    pub fn with_max_nodes(mut self, max_nodes: usize) -> Self {
+        self.max_nodes = max_nodes;
+        self
+    }
+
     /// Maximum total size of the data in bytes. Default 256 MiB.
-    pub bytes_max: usize,
+    #[must_use]
+    pub fn with_max_bytes(mut self, max_bytes: usize) -> Self {
+        self.max_bytes = max_bytes;
+        self
+    }
 }
 
 impl Default for CacheLimits {
     fn default() -> Self {
         Self {
-            nodes_max: 100_000,
-            bytes_max: 256 << 20,
+            max_nodes: 100_000,
+            max_bytes: 256 << 20,
         }
     }
 }
@@ -148,10 +162,10 @@ impl ConfigCache {
 
 impl CacheLimits {
     fn check(self, path: &str, size: Size) -> Result<()> {
-        if size.nodes > self.nodes_max || size.data_bytes > self.bytes_max {
+        if size.nodes > self.max_nodes || size.data_bytes > self.max_bytes {
             let problem = format!(
                 "the tree is larger than the cache's limits of {} nodes and {} bytes",
-                self.nodes_max, self.bytes_max
+                self.max_nodes, self.max_bytes
             );
             return Err(bad_data(path, &problem));
         }

@@ -1,6 +1,6 @@
 //! Follows the data of a single node.
 
-use crate::{Client, ErrorKind, Node, OneWatch, Result, SessionEvents};
+use crate::{Client, ErrorKind, Node, OneshotWatch, Result, SessionEvents};
 
 use super::outcome::{await_watch_or_reconnect, has_kind, last_write};
 
@@ -33,7 +33,7 @@ pub struct ConfigWatcher {
     /// The last write to the node that `next` returned last. `Some(None)` if the
     /// node didn't exist, and `None` before the first result.
     last_returned: Option<Option<(i64, i64)>>,
-    watch: Option<(OneWatch, SessionEvents)>,
+    watch: Option<(OneshotWatch, SessionEvents)>,
 }
 
 impl ConfigWatcher {

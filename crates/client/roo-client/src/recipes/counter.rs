@@ -164,7 +164,7 @@ impl Counter {
     /// Adds `amount` and returns the new value.
     ///
     /// # Errors
-    /// If the session is lost, or if a call takes longer than `Options::request_timeout`; see
+    /// If the session is lost, or if a call takes longer than `Options::with_request_timeout`; see
     /// [`crate::Error::outcome_unknown`]. Also if the result overflows, or if the node's data isn't
     /// a number in this format; the number is unchanged then.
     pub async fn add(&self, amount: i64) -> Result<i64> {

@@ -77,7 +77,7 @@ impl Lock {
     /// Waits for the lock. To stop waiting, drop the future.
     ///
     /// # Errors
-    /// If the session is lost, if a call takes longer than `Options::request_timeout`, or if the
+    /// If the session is lost, if a call takes longer than `Options::with_request_timeout`, or if the
     /// server rejects a request, for example because of missing permissions or an invalid path.
     pub async fn acquire(&self) -> Result<LockGuard> {
         self.0.acquire(WaitFor::Everybody).await.map(LockGuard)
@@ -168,7 +168,7 @@ impl LockGuard {
     ///
     /// # Errors
     /// If the session is lost, and the lock with it, or if a call takes longer than
-    /// `Options::request_timeout`. In the latter case, the lock is released in the background.
+    /// `Options::with_request_timeout`. In the latter case, the lock is released in the background.
     pub async fn release(self) -> Result<()> {
         self.0.leave().await
     }

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use crate::Acl;
 use crate::error::none_if_missing;
 use crate::{
-    Client, CreateOptions, ErrorKind, NodeKind, OneWatch, Result, SessionId, Version, Zxid, acls,
+    Client, CreateOptions, ErrorKind, NodeKind, OneshotWatch, Result, SessionId, Version, Zxid,
+    acls,
 };
 
 use super::names::child;
@@ -52,6 +53,7 @@ pub struct Group {
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Member {
     /// The member's id.
     pub id: String,
@@ -149,7 +151,7 @@ impl Group {
     ///
     /// # Errors
     /// Like `children` and `get`.
-    pub async fn members_and_watch(&self) -> Result<(Vec<Member>, OneWatch)> {
+    pub async fn members_and_watch(&self) -> Result<(Vec<Member>, OneshotWatch)> {
         loop {
             match self.client.children_and_watch(&self.path).await {
                 Ok((children, watch)) => {

@@ -15,7 +15,7 @@ use futures_util::future::{Either, select};
 use crate::Acl;
 use crate::error::none_if_missing;
 use crate::{
-    Children, Client, CreateOptions, Error, ErrorKind, Node, NodeKind, OneWatch, Result,
+    Children, Client, CreateOptions, Error, ErrorKind, Node, NodeKind, OneshotWatch, Result,
     SessionEvents, Stat, Version, WatchEnd, Zxid,
 };
 
@@ -215,14 +215,18 @@ pub(super) async fn delete_if_created_at(client: &Client, path: &str, czxid: Zxi
 }
 
 /// Waits until a watch fires, or until it ends and the caller has to read again.
-pub(super) async fn await_watch(watch: OneWatch, path: &str) -> Result<()> {
+pub(super) async fn await_watch(watch: OneshotWatch, path: &str) -> Result<()> {
     watch
         .await
         .map_or_else(|end| fail_if_session_ended(end, path), |_| Ok(()))
 }
 
 /// Like [`await_watch`], for whichever of two watches fires first.
-pub(super) async fn await_either_watch(one: OneWatch, other: OneWatch, path: &str) -> Result<()> {
+pub(super) async fn await_either_watch(
+    one: OneshotWatch,
+    other: OneshotWatch,
+    path: &str,
+) -> Result<()> {
     let (first, _) = select(one, other).await.factor_first();
     first.map_or_else(|end| fail_if_session_ended(end, path), |_| Ok(()))
 }
@@ -230,7 +234,7 @@ pub(super) async fn await_either_watch(one: OneWatch, other: OneWatch, path: &st
 /// Like [`await_watch`], but also returns after a reconnect. The servers may have been restored
 /// from a backup meanwhile, and a watch doesn't fire for a change that was undone.
 pub(super) async fn await_watch_or_reconnect(
-    watch: &mut OneWatch,
+    watch: &mut OneshotWatch,
     states: &mut SessionEvents,
     path: &str,
 ) -> Result<()> {

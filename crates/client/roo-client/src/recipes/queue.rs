@@ -9,7 +9,9 @@ use tokio::sync::Mutex;
 
 use crate::Acl;
 use crate::error::none_if_missing;
-use crate::{Client, CreateOptions, ErrorKind, Multi, NodeKind, OneWatch, Result, Version, acls};
+use crate::{
+    Client, CreateOptions, ErrorKind, Multi, NodeKind, OneshotWatch, Result, Version, acls,
+};
 
 use super::names::{child, uuid};
 use super::outcome::{
@@ -202,7 +204,7 @@ impl Queue {
 
     /// Locks the first free item, if there is one. Also returns watches for new items and released
     /// locks.
-    async fn lock_first(&self) -> Result<(Option<Item>, OneWatch, OneWatch)> {
+    async fn lock_first(&self) -> Result<(Option<Item>, OneshotWatch, OneshotWatch)> {
         'relist: loop {
             let (names, items_watch, locks_watch) = self.list_unlocked().await?;
             for name in &names {
@@ -252,7 +254,7 @@ impl Queue {
     }
 
     /// Lists the free items in order. Also returns watches for new items and released locks.
-    async fn list_unlocked(&self) -> Result<(Vec<String>, OneWatch, OneWatch)> {
+    async fn list_unlocked(&self) -> Result<(Vec<String>, OneshotWatch, OneshotWatch)> {
         let (mut names, items_watch) = self.list_and_watch(&self.items_path).await?;
         let (taken, locks_watch) = self.list_and_watch(&self.locks_path).await?;
         let taken: std::collections::HashSet<String> = taken.into_iter().collect();
@@ -261,7 +263,7 @@ impl Queue {
         Ok((names, items_watch, locks_watch))
     }
 
-    async fn list_and_watch(&self, path: &str) -> Result<(Vec<String>, OneWatch)> {
+    async fn list_and_watch(&self, path: &str) -> Result<(Vec<String>, OneshotWatch)> {
         loop {
             match self.client.children_and_watch(path).await {
                 Ok((children, watch)) => return Ok((children.names, watch)),

@@ -2,7 +2,8 @@
 
 use crate::error::none_if_missing;
 use crate::{
-    Children, Client, CreateOptions, Error, ErrorKind, NodeKind, OneWatch, Result, Version, Zxid,
+    Children, Client, CreateOptions, Error, ErrorKind, NodeKind, OneshotWatch, Result, Version,
+    Zxid,
 };
 
 use super::inspect::{LEASES, LOCKS};
@@ -195,7 +196,7 @@ impl Semaphore {
         }
     }
 
-    async fn list_leases(&self) -> Result<(Children, OneWatch)> {
+    async fn list_leases(&self) -> Result<(Children, OneshotWatch)> {
         loop {
             let leases = &self.leases;
             match leases.client.children_and_watch(&leases.directory).await {
@@ -209,7 +210,7 @@ impl Semaphore {
     }
 
     /// Returns the number of permits, and a watch on their node if the number can change.
-    async fn permits(&self) -> Result<(u32, Option<OneWatch>)> {
+    async fn permits(&self) -> Result<(u32, Option<OneshotWatch>)> {
         let path = match &self.permits {
             Permits::Fixed(permits) => return Ok((*permits, None)),
             Permits::Shared(path) => path,
@@ -292,7 +293,7 @@ fn has_enough_permits(children: &Children, own_name: &str, permits: u32) -> Opti
 }
 
 /// Waits until one of the watches fires.
-async fn await_watches(watch: OneWatch, other: Option<OneWatch>, path: &str) -> Result<()> {
+async fn await_watches(watch: OneshotWatch, other: Option<OneshotWatch>, path: &str) -> Result<()> {
     match other {
         None => await_watch(watch, path).await,
         Some(other) => await_either_watch(watch, other, path).await,

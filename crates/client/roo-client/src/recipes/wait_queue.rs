@@ -21,13 +21,33 @@ use super::outcome::{
 /// The name, data and permissions of a contender's node.
 #[derive(Clone, Debug)]
 pub struct ContenderOptions {
+    pub(crate) layout: Layout,
+    pub(crate) identifier: Bytes,
+    pub(crate) acl: Vec<Acl>,
+}
+
+impl ContenderOptions {
     /// The naming scheme of the nodes.
-    pub layout: Layout,
+    #[must_use]
+    pub fn with_layout(mut self, layout: Layout) -> Self {
+        self.layout = layout;
+        self
+    }
+
     /// The data of the node, which others see in the list of contenders. Usually the address or
     /// name of a host.
-    pub identifier: Bytes,
+    #[must_use]
+    pub fn with_identifier(mut self, identifier: impl Into<Bytes>) -> Self {
+        self.identifier = identifier.into();
+        self
+    }
+
     /// The ACL of the nodes. Contenders must be able to read each other's nodes.
-    pub acl: Vec<Acl>,
+    #[must_use]
+    pub fn with_acl(mut self, acl: Vec<Acl>) -> Self {
+        self.acl = acl;
+        self
+    }
 }
 
 impl Default for ContenderOptions {
@@ -42,10 +62,11 @@ impl Default for ContenderOptions {
 
 /// A contender that holds or waits, as seen by others.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Contender {
     /// The path of the contender's node.
     pub path: String,
-    /// The data from [`ContenderOptions::identifier`].
+    /// The data from [`ContenderOptions::with_identifier`].
     pub identifier: Bytes,
     /// The zxid that created the node. It is the fencing token once the contender holds the lock.
     pub token: Zxid,

@@ -135,9 +135,9 @@ impl Session {
             return;
         }
         let doubled =
-            self.options.back_off.first * 2u32.saturating_pow(search.failed_rounds.min(16));
+            self.options.backoff.first * 2u32.saturating_pow(search.failed_rounds.min(16));
         search.failed_rounds = search.failed_rounds.saturating_add(1);
-        let mut pause = doubled.min(self.options.back_off.max);
+        let mut pause = doubled.min(self.options.backoff.max);
         if !is_first_connection {
             pause = pause.min(self.status.timeout / 6);
         }
@@ -367,7 +367,7 @@ impl Session {
             SessionState::Connected
         };
         self.connecting.probes = 0;
-        self.next_probe = read_only.then(|| now.after(self.options.back_off.first));
+        self.next_probe = read_only.then(|| now.after(self.options.backoff.first));
         self.publish_status(effects);
         self.send_initial_requests(now, effects);
     }
@@ -389,7 +389,7 @@ impl Session {
         }
         self.next_probe = None;
         self.status.server = None;
-        let first = u64::try_from(self.options.back_off.first.as_millis()).unwrap_or(0);
+        let first = u64::try_from(self.options.backoff.first.as_millis()).unwrap_or(0);
         let pause = Duration::from_millis(self.rng.u64(..=first));
         self.phase = Phase::AwaitBackOff {
             until: now.after(pause),
@@ -451,7 +451,7 @@ impl Session {
             .get(search.next_probe_index % others.len().max(1))
             .copied();
         search.next_probe_index = search.next_probe_index.wrapping_add(1);
-        let pause = self.options.back_off.first * 2u32.saturating_pow(search.probes.min(10));
+        let pause = self.options.backoff.first * 2u32.saturating_pow(search.probes.min(10));
         search.probes = search.probes.saturating_add(1);
         self.next_probe = Some(now.after(pause.min(Duration::from_secs(60))));
         if let Some(address) = next {

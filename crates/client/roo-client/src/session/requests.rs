@@ -52,7 +52,7 @@ impl Session {
         if self.link().is_none() {
             return;
         }
-        while self.sent.len() < self.options.in_flight_max.max(1)
+        while self.sent.len() < self.options.max_in_flight.max(1)
             && let Some(next) = self.next_call(now, effects)
         {
             match next {

@@ -9,7 +9,7 @@ use roo_proto::request::{self, Request, RequestHeader};
 
 use super::watches::WatchedBy;
 use super::*;
-use crate::options::{BackOff, Credentials};
+use crate::options::{Backoff, Credentials};
 
 mod calls;
 mod connecting;
@@ -31,7 +31,7 @@ struct Script {
 fn options() -> Options {
     Options {
         session_timeout: Duration::from_secs(30),
-        back_off: BackOff {
+        backoff: Backoff {
             first: Duration::from_millis(100),
             max: Duration::from_secs(1),
         },

@@ -9,7 +9,8 @@ use futures_util::stream::{self, FuturesOrdered, StreamExt as _, TryStreamExt as
 use roo_proto::path;
 use roo_proto::stat::Stat;
 
-use super::{Entry, Subtree, depth};
+use super::search::depth;
+use super::{Entry, Subtree};
 use crate::client::Client;
 use crate::error::{ErrorKind, Result, none_if_missing};
 use crate::types::{Children, Node, NodeKind};

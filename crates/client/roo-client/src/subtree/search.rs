@@ -1,5 +1,11 @@
 //! How `roo find` and the web console match names and data.
 
+/// The number of components in a path; 0 for the root.
+#[must_use]
+pub fn depth(path: &str) -> usize {
+    path.trim_end_matches('/').matches('/').count()
+}
+
 /// Whether a pattern matches the whole name: `*` is any text, and `?` any character. The time is at
 /// most proportional to the product of their lengths.
 #[must_use]

@@ -70,18 +70,18 @@ pub enum Atomicity {
     /// limits.
     Split {
         /// The maximum number of operations per transaction.
-        ops_max: usize,
+        max_ops: usize,
         /// The maximum size of a transaction in bytes. A single change may exceed it.
-        bytes_max: usize,
+        max_bytes: usize,
     },
 }
 
 impl Atomicity {
-    /// Splits the changes into transactions of at most `ops_max` operations.
+    /// Splits the changes into transactions of at most `max_ops` operations.
     #[must_use]
-    pub const fn split(ops_max: usize) -> Self {
-        let bytes_max = usize::MAX;
-        Self::Split { ops_max, bytes_max }
+    pub const fn split(max_ops: usize) -> Self {
+        let max_bytes = usize::MAX;
+        Self::Split { max_ops, max_bytes }
     }
 }
 
@@ -130,10 +130,10 @@ pub async fn write(
     atomicity: Atomicity,
     progress: impl FnMut(usize),
 ) -> Result<(), PartialWrite> {
-    let (ops_max, bytes_max) = match atomicity {
+    let (max_ops, max_bytes) = match atomicity {
         Atomicity::Single => (usize::MAX, usize::MAX),
-        Atomicity::Split { ops_max, bytes_max } => {
-            (ops_max, bytes_max.min(client.packet_bytes_max()))
+        Atomicity::Split { max_ops, max_bytes } => {
+            (max_ops, max_bytes.min(client.packet_bytes_max()))
         }
     };
     let header_bytes = client.multi_bytes(&Multi::new());
@@ -162,7 +162,7 @@ pub async fn write(
         let bytes = client.multi_bytes(&ops).saturating_sub(header_bytes);
         for ops in std::iter::repeat_n(ops, count as usize) {
             let total_ops = batch.ops.len() + ops.len();
-            if total_ops > ops_max || header_bytes + batch.bytes + bytes > bytes_max {
+            if total_ops > max_ops || header_bytes + batch.bytes + bytes > max_bytes {
                 batch.send(index).await?;
             }
             batch.ops.append(ops);

@@ -10,18 +10,12 @@ use tokio::net::TcpListener;
 use crate::support::{Server, connect, put, setup, soon};
 
 fn short_timeout() -> Options {
-    Options {
-        first_connection_wait: SHORT_TIMEOUT,
-        ..Options::default()
-    }
+    Options::default().with_first_connection_timeout(SHORT_TIMEOUT)
 }
 
 #[test]
 fn credentials_are_not_shown() {
-    let options = Options {
-        auth: vec![("digest".into(), b"ann:secret".to_vec())],
-        ..Options::default()
-    };
+    let options = Options::default().with_auth("digest", b"ann:secret".to_vec());
     let shown = format!("{options:?}");
     let bytes = format!("{:?}", b"ann:secret");
     assert!(shown.contains("digest") && !shown.contains("secret") && !shown.contains(&bytes));
@@ -79,10 +73,7 @@ async fn one_reachable_host_is_enough() {
 #[tokio::test]
 async fn connect_reports_refused_credentials() {
     let server = Server::start();
-    let options = Options {
-        auth: vec![("nonsense".into(), Vec::new())],
-        ..Options::default()
-    };
+    let options = Options::default().with_auth("nonsense", Vec::new());
     let client = soon(Client::connect(&server.address.to_string(), options)).await;
     // The handshake may complete before the error arrives.
     let error = match client {
@@ -134,10 +125,7 @@ async fn reads_wait_for_the_next_connection_and_writes_fail() {
 #[tokio::test]
 async fn a_lost_session_ends_everything() {
     let server = Server::start();
-    let options = Options {
-        session_timeout: SHORT_TIMEOUT,
-        ..Options::default()
-    };
+    let options = Options::default().with_session_timeout(SHORT_TIMEOUT);
     let (client, proxy) = server.proxied(options).await;
     let other = server.client().await;
     client.create("/e", "", NodeKind::Ephemeral).await.unwrap();
@@ -174,10 +162,7 @@ async fn sessions_can_be_resumed_by_another_client() {
     proxy.block();
     let credentials = first.credentials();
     assert!(!format!("{credentials:?}").contains("password"));
-    let options = Options {
-        credentials: Some(credentials),
-        ..Options::default()
-    };
+    let options = Options::default().with_credentials(credentials);
     let second = server.client_with(options.clone()).await;
     assert_eq!(second.session_id(), first.session_id());
     assert_eq!(soon(second.ephemerals("/")).await.unwrap(), ["/e"]);
@@ -190,10 +175,7 @@ async fn sessions_can_be_resumed_by_another_client() {
 #[tokio::test]
 async fn the_last_client_dropped_closes_the_session() {
     let server = Server::start();
-    let options = Options {
-        session_timeout: LONG_TIMEOUT,
-        ..Options::default()
-    };
+    let options = Options::default().with_session_timeout(LONG_TIMEOUT);
     let client = server.client_with(options).await;
     let other = server.client().await;
     client.create("/e", "", NodeKind::Ephemeral).await.unwrap();
@@ -220,10 +202,7 @@ async fn calls_on_a_closed_client_fail() {
 #[tokio::test]
 async fn the_limit_on_calls_in_flight_holds() {
     let server = Server::start();
-    let options = Options {
-        in_flight_max: 2,
-        ..Options::default()
-    };
+    let options = Options::default().with_max_in_flight(2);
     let (client, proxy) = server.proxied(options).await;
     proxy.stall();
     let mut first = Box::pin(client.create("/1", "", NodeKind::Persistent));
@@ -246,10 +225,7 @@ async fn the_limit_on_calls_in_flight_holds() {
 #[tokio::test]
 async fn calls_respect_the_request_timeout() {
     let server = Server::start();
-    let options = Options {
-        request_timeout: Some(Duration::from_millis(200)),
-        ..Options::default()
-    };
+    let options = Options::default().with_request_timeout(Duration::from_millis(200));
     let (client, proxy) = server.proxied(options).await;
     put(&server.client().await, "/a", "").await;
     proxy.stall();

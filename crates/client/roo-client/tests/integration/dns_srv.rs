@@ -61,18 +61,12 @@ impl NameServer {
     }
 
     fn options(&self) -> Options {
-        Options {
-            name_server: Some(self.address),
-            ..Options::default()
-        }
+        Options::default().with_name_server(self.address)
     }
 
     /// The error of a client with short timeouts.
     async fn refusal(&self) -> String {
-        let options = Options {
-            first_connection_wait: SHORT_TIMEOUT,
-            ..self.options()
-        };
+        let options = self.options().with_first_connection_timeout(SHORT_TIMEOUT);
         let error = connect(options).await.unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::Unreachable(_)), "{error}");
         let text = error.to_string();
@@ -135,11 +129,7 @@ async fn servers_are_found_by_srv_records_in_order_of_priority() {
         (10, main.address.port(), "here.test."),
     ]));
     for seed in 0..8 {
-        let seed = Some(seed);
-        let client = connect(Options {
-            seed,
-            ..names.options()
-        });
+        let client = connect(names.options().with_seed(seed));
         let client = client.await.unwrap();
         assert_eq!(client.server(), Some(main.address));
     }

@@ -228,10 +228,7 @@ async fn a_missing_node_counts_as_having_seen_its_deletion() {
 async fn without_a_feed_a_follower_copes_with_more_new_data_than_fits_into_a_reply() {
     let server = with_history(0);
     let writer = server.client().await;
-    let options = Options {
-        max_reply_bytes: 10_000,
-        ..Options::default()
-    };
+    let options = Options::default().with_max_reply_bytes(10_000);
     let reader = connect(&server.address.to_string(), options).await;
     put(&writer, "/s", "").await;
     let mut follower = Follower::start(&reader, "/s", |_, _| false).await.unwrap();

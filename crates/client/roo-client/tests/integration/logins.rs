@@ -20,10 +20,7 @@ pub(crate) fn serve() -> Server {
 }
 
 fn as_user(login: Login) -> Options {
-    Options {
-        login: Some(login),
-        ..Options::default()
-    }
+    Options::default().with_login(login)
 }
 
 #[tokio::test]

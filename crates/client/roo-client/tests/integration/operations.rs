@@ -146,10 +146,7 @@ async fn too_large_nodes_are_refused_locally_and_the_connection_stays_open() {
 #[tokio::test]
 async fn a_too_large_reply_fails_only_its_call() {
     let server = Server::start();
-    let options = Options {
-        max_reply_bytes: 1000,
-        ..Options::default()
-    };
+    let options = Options::default().with_max_reply_bytes(1000);
     let client = server.client_with(options).await;
     put(&client, "/a", vec![7; 5000]).await;
     let (large, small) = tokio::join!(client.get("/a"), client.exists("/a"));
@@ -230,10 +227,7 @@ async fn reads_in_a_multi_fail_individually() {
 #[tokio::test]
 async fn identities_determine_permissions() {
     let server = Server::start();
-    let options = Options {
-        auth: vec![("digest".into(), b"ann:secret".to_vec())],
-        ..Options::default()
-    };
+    let options = Options::default().with_auth("digest", b"ann:secret".to_vec());
     let client = server.client_with(options).await;
     let mut ids: Vec<_> = client.who_am_i().await.unwrap();
     ids.sort();
@@ -492,10 +486,7 @@ async fn children_are_listed_in_pages() {
 async fn a_server_without_pages_lists_all_children_at_once() {
     // It has no nodes.
     let server = FakeServer::start().await;
-    let options = Options {
-        read_only: true,
-        ..Options::default()
-    };
+    let options = Options::default().with_read_only(true);
     let client = connect(&server.address.to_string(), options).await;
     let error = client.children_page("/a", b"", 10).await.unwrap_err();
     assert_eq!(*error.kind(), ErrorKind::Unimplemented);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use roo_client::{
-    BackOff, Client, ErrorCode, ErrorKind, NodeKind, Options, SessionId, SessionState, Zxid,
+    Backoff, Client, ErrorCode, ErrorKind, NodeKind, Options, SessionId, SessionState, Zxid,
 };
 use roo_proto::connect::ConnectResponse;
 use roo_proto::{op_code, reply};
@@ -82,14 +82,12 @@ async fn serve(mut stream: TcpStream, has_quorum: Arc<AtomicBool>) -> Option<()>
 async fn a_server_without_a_quorum_serves_until_one_with_it_is_found() {
     let (first, second) = (FakeServer::start().await, FakeServer::start().await);
     let hosts = format!("{},{}", first.address, second.address);
-    let options = Options {
-        read_only: true,
-        back_off: BackOff {
+    let options = Options::default()
+        .with_read_only(true)
+        .with_backoff(Backoff {
             first: Duration::from_millis(10),
             max: Duration::from_millis(50),
-        },
-        ..Options::default()
-    };
+        });
     let client = connect(&hosts, options).await;
     assert_eq!(client.state(), SessionState::ConnectedReadOnly);
     assert_eq!(client.exists("/a").await.unwrap(), None);
@@ -115,10 +113,7 @@ async fn a_server_without_a_quorum_serves_until_one_with_it_is_found() {
 #[tokio::test]
 async fn clients_that_write_do_not_accept_a_read_only_server() {
     let server = FakeServer::start().await;
-    let options = Options {
-        first_connection_wait: SHORT_TIMEOUT,
-        ..Options::default()
-    };
+    let options = Options::default().with_first_connection_timeout(SHORT_TIMEOUT);
     let error = soon(Client::connect(&server.address.to_string(), options)).await;
     let text = error.unwrap_err().to_string();
     assert_contains(&text, "read-only");

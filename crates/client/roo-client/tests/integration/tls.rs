@@ -33,10 +33,7 @@ fn alice(pki: &Pki) -> Options {
 
 fn secure(settings: TlsSettings) -> Options {
     let (tls, _) = ClientTls::load(settings).unwrap();
-    Options {
-        tls: Some(tls.into()),
-        ..Options::default()
-    }
+    Options::default().with_tls(tls)
 }
 
 /// A proxy that accepts TLS.
@@ -161,10 +158,7 @@ async fn a_client_learns_whether_a_port_expects_tls() {
     let text = refused(tls.address, Options::default()).await;
     assert_contains(&text, "speaks TLS on this port");
 
-    let options = Options {
-        first_connection_wait: SHORT_TIMEOUT,
-        ..alice(&pki)
-    };
+    let options = alice(&pki).with_first_connection_timeout(SHORT_TIMEOUT);
     let error = soon(Client::connect(&server.address.to_string(), options)).await;
     let text = error.unwrap_err().to_string();
     assert_contains(&text, "is this its TLS port?");

@@ -126,10 +126,7 @@ async fn watches_survive_a_lost_connection() {
 #[tokio::test]
 async fn unread_streams_end() {
     let server = Server::start();
-    let options = Options {
-        watch_buffer_max: 3,
-        ..Options::default()
-    };
+    let options = Options::default().with_max_buffered_events(3);
     let client = server.client_with(options).await;
     let mut stream = watch_below(&client, "/a").await;
     for _ in 0..3 {

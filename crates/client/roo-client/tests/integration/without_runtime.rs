@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use roo_client::session::{Effect, Event, LinkId, Session};
-use roo_client::{
-    Client, Error, ErrorCode, ErrorKind, Hub, Options, SessionId, SessionState, Zxid, hosts,
-};
+use roo_client::internals::session::{Effect, Event, LinkId, Session};
+use roo_client::internals::{Hub, hosts};
+use roo_client::{Client, Error, ErrorCode, ErrorKind, Options, SessionId, SessionState, Zxid};
 use roo_proto::connect::ConnectResponse;
 use roo_proto::ids::Time;
 use roo_proto::reply;
@@ -25,7 +24,7 @@ struct Driver {
 impl Driver {
     fn new(options: Options) -> (Client, Self) {
         let hosts = hosts::parse("one").unwrap();
-        let (client, hub) = Client::detached(&hosts, &options);
+        let (client, hub) = roo_client::internals::detached(&hosts, &options);
         let mut effects = Vec::new();
         let session = Session::new(options, 1, Time(0), &mut effects);
         let driver = Self {

@@ -393,10 +393,11 @@ impl Console {
         }
         let advances = highest.into_iter().filter_map(|(path, number)| {
             let state = self.shared.state.read();
-            let next = subtree::next_sequence(&state.tree.stat(state.tree.find(path)?));
+            let next =
+                roo_client::internals::next_sequence(&state.tree.stat(state.tree.find(path)?));
             let count = u32::try_from(i64::from(number) - next).ok()? + 1;
             steps_left = steps_left.checked_sub(count)?;
-            let child = subtree::COUNTER_CHILD.to_owned();
+            let child = roo_client::internals::COUNTER_CHILD.to_owned();
             Some((path.to_owned(), Change::AdvanceSequence { child, count }))
         });
         advances.collect()

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
 use roo_base::limits;
+use roo_client::internals::inspect::{Claim, Entry, LockState, Recipe};
 use roo_client::recipes::Layout;
-use roo_client::recipes::inspect::{Claim, Entry, LockState, Recipe};
 use roo_proto::path::is_under;
 use roo_server::access::Principal;
 use roo_state::state::State;

@@ -1,7 +1,7 @@
 //! The natural sort order of node names in the console: `2` sorts before `10`, and the nodes of a
 //! lock sort in the order in which they acquire it.
 
-use roo_client::recipes::inspect::Claim;
+use roo_client::internals::inspect::Claim;
 
 /// A key whose byte order is the natural order of the names. Different names have different keys,
 /// so the last name of a page can serve as the pagination cursor.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use roo_base::limits;
-use roo_client::subtree::{data_contains, name_matches};
+use roo_client::internals::{data_contains, name_matches};
 use roo_proto::path::join;
 use roo_server::access::Principal;
 use serde::Serialize;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures_util::TryStreamExt;
-use roo_client::subtree::{self, Entry, Listing, next_sequence};
+use roo_client::internals::next_sequence;
+use roo_client::subtree::{self, Entry, Listing};
 use roo_client::{Client, acls};
 use roo_proto::path::{ZOOKEEPER, is_under};
 use roo_shell::errors::node_failure;

@@ -6,7 +6,8 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use roo_client::subtree::{self, Atomicity, Change, Entry, depth, next_sequence, read_entry};
+use roo_client::internals::{depth, next_sequence};
+use roo_client::subtree::{self, Atomicity, Change, Entry, read_entry};
 use roo_client::{Client, CreateOptions, Error, ErrorKind, NodeKind, Version};
 use roo_proto::path;
 use roo_shell::errors::{node_failure, operation_failure};
@@ -21,8 +22,8 @@ const CONCURRENCY: usize = 128;
 /// The size limits for one multi, when writes are repeated to raise a version or a sequence
 /// counter.
 const BATCH_LIMITS: Atomicity = Atomicity::Split {
-    ops_max: 1_000,
-    bytes_max: 256 << 10,
+    max_ops: 1_000,
+    max_bytes: 256 << 10,
 };
 
 /// The chroots of the source and target sessions; empty if a session has none.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use roo_client::subtree::depth;
+use roo_client::internals::depth;
 use serde_json::json;
 
 use crate::errors::{list_readable, node_failure};

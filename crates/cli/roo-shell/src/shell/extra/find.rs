@@ -3,7 +3,7 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
-use roo_client::subtree::{data_contains, name_matches};
+use roo_client::internals::{data_contains, name_matches};
 use roo_client::{Client, ErrorKind, Stat};
 use roo_units::{parse_duration, parse_size};
 use serde_json::json;

@@ -162,7 +162,7 @@ fn nodes(
             ));
         }
         if let Some(create) = node.clone().into_create()
-            && let Err(error) = subtree::check_size(client, &path, &create)
+            && let Err(error) = roo_client::internals::check_size(client, &path, &create)
             && let ErrorKind::TooLarge { limit, .. } = error.kind()
         {
             let bytes = node.data.unwrap_or_default().len();
@@ -279,8 +279,9 @@ mod tests {
 
     #[test]
     fn everything_is_checked_before_any_change() {
-        let hosts = roo_client::hosts::parse("localhost").unwrap();
-        let (client, _hub) = Client::detached(&hosts, &roo_client::Options::default());
+        let hosts = roo_client::internals::hosts::parse("localhost").unwrap();
+        let (client, _hub) =
+            roo_client::internals::detached(&hosts, &roo_client::Options::default());
         let good = [entry(""), entry("a"), entry("a/b")];
         let made = nodes(&client, "file", "/x", &good).unwrap();
         let paths: Vec<&str> = made.iter().map(|(path, _)| path.as_str()).collect();

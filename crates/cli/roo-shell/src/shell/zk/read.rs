@@ -35,7 +35,9 @@ pub(super) async fn ls(shell: &mut Shell, mut args: ParsedArguments) -> Result<(
         return subtree(shell, &args, path).await;
     }
     let client = shell.client()?;
-    let Children { mut names, stat } = if args.has("w") {
+    let Children {
+        mut names, stat, ..
+    } = if args.has("w") {
         let read = client.children_and_watch(path).await;
         let (children, watch) = read.map_err(|error| operation_failure(&error, path))?;
         shell.events.forward_one_shot(watch, Source::Children, path);

@@ -306,7 +306,7 @@ pub(super) async fn delete_all(shell: &mut Shell, args: ParsedArguments) -> Resu
         }
         return Ok(());
     }
-    paths.sort_by_key(|path| subtree::depth(path));
+    paths.sort_by_key(|path| roo_client::internals::depth(path));
     let version = Version::Any;
     let deletions = paths.iter().rev();
     let deletions = deletions.map(|path| ((*path).to_owned(), Change::Delete { version }));

@@ -253,7 +253,7 @@ fn invalid_replies_close_the_connection() {
 #[test]
 fn the_limit_on_calls_in_flight_keeps_their_order() {
     let mut script = Script::connected(Options {
-        in_flight_max: 2,
+        max_in_flight: 2,
         ..options()
     });
     script.write(1).write(2).write(3).write(4);

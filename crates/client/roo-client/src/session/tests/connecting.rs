@@ -142,7 +142,7 @@ fn a_failed_first_connection_reports_the_error_of_each_address() {
 
     // The time may end before the next attempt does.
     let mut script = Script::new(Options {
-        first_connection_wait: Duration::from_millis(500),
+        first_connection_timeout: Duration::from_millis(500),
         ..options()
     });
     script.resolved(&[4]).broke("connection refused").wait();

@@ -107,10 +107,7 @@ async fn a_tree_over_the_limits_is_refused_and_read_when_it_fits() {
     let fixture = Fixture::new();
     let client = fixture.client().await;
     put(&client, "/c", "").await;
-    let limits = CacheLimits {
-        nodes_max: 2,
-        bytes_max: 10,
-    };
+    let limits = CacheLimits::default().with_max_nodes(2).with_max_bytes(10);
     let mut cache = ConfigCache::open_with_limits(&client, "/c", limits)
         .await
         .unwrap();

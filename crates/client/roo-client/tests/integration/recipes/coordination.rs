@@ -26,10 +26,7 @@ async fn no_more_leases_are_held_than_there_are_permits() {
         let mut tasks = JoinSet::new();
         for every in 3..8 {
             let (client, proxy) = fixture.lossy(every).await;
-            let options = ContenderOptions {
-                layout,
-                ..ContenderOptions::default()
-            };
+            let options = ContenderOptions::default().with_layout(layout);
             let semaphore = Semaphore::with_options(&client, &path, 2, options);
             let (held, most) = (Arc::clone(&held), Arc::clone(&most));
             tasks.spawn(async move {
@@ -76,10 +73,7 @@ async fn the_newest_leases_are_revoked_when_permits_are_reduced() {
 async fn a_limit_that_differs_from_kazoos_is_refused() {
     let fixture = Fixture::new();
     let client = fixture.client().await;
-    let options = ContenderOptions {
-        layout: Layout::Kazoo,
-        ..ContenderOptions::default()
-    };
+    let options = ContenderOptions::default().with_layout(Layout::Kazoo);
     let two = Semaphore::with_options(&client, "/sem", 2, options.clone());
     two.acquire().await.unwrap().release().await.unwrap();
     assert_eq!(client.get("/sem").await.unwrap().data, "2");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roo_client::{BackOff, Client, ErrorKind, Options};
+use roo_client::{Backoff, Client, ErrorKind, Options};
 use roo_proto::op_code;
 use roo_server::testing::TestServer;
 use roo_testkit::proxy::{Fault, Proxy};
@@ -90,14 +90,12 @@ pub(crate) async fn join<T: 'static>(tasks: JoinSet<T>) -> Vec<T> {
 }
 
 fn options() -> Options {
-    Options {
-        session_timeout: Duration::from_secs(30),
-        back_off: BackOff {
+    Options::default()
+        .with_session_timeout(Duration::from_secs(30))
+        .with_backoff(Backoff {
             first: Duration::from_millis(1),
             max: Duration::from_millis(20),
-        },
-        ..Options::default()
-    }
+        })
 }
 
 /// Waits until `path` has `count` children, and returns their names.

@@ -41,10 +41,7 @@ async fn both_layouts_share_a_lock() {
     let fixture = Fixture::new();
     let client = fixture.client().await;
     let ours = Lock::new(&client, "/lock");
-    let options = ContenderOptions {
-        layout: Layout::Kazoo,
-        ..ContenderOptions::default()
-    };
+    let options = ContenderOptions::default().with_layout(Layout::Kazoo);
     let theirs = Lock::with_options(&client, "/lock", options);
     for (first, second) in [(&ours, &theirs), (&theirs, &ours)] {
         let guard = first.acquire().await.unwrap();
@@ -215,10 +212,7 @@ async fn a_lost_connection_puts_the_lock_in_doubt_but_keeps_it() {
 async fn readers_share_and_a_writer_waits_for_those_before_it() {
     let (_fixture, clients) = setup(3).await;
     for layout in [Layout::Curator, Layout::Kazoo] {
-        let options = ContenderOptions {
-            layout,
-            ..ContenderOptions::default()
-        };
+        let options = ContenderOptions::default().with_layout(layout);
         let path = format!("/rw-{layout:?}");
         let lock = |at: usize| RwLock::with_options(&clients[at], &path, options.clone());
         let (first, second) = (lock(0).read().await.unwrap(), lock(1).read().await.unwrap());

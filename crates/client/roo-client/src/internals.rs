@@ -1,0 +1,22 @@
+//! What RooKeeper's own programs and its simulator need beyond the public API. It can change in any release.
+
+pub use crate::client::detached;
+pub use crate::event::{EventMemory, HeldEvent};
+pub use crate::hub::Hub;
+pub use crate::recipes::kazoo::block_kazoo;
+pub use crate::subtree::search::depth;
+pub use crate::subtree::search::{data_contains, name_matches};
+pub use crate::subtree::sequence::{COUNTER_CHILD, next_sequence};
+pub use crate::subtree::write::check_size;
+
+pub mod hosts {
+    pub use crate::hosts::*;
+}
+
+pub mod inspect {
+    pub use crate::recipes::inspect::*;
+}
+
+pub mod session {
+    pub use crate::session::*;
+}
