@@ -49,9 +49,14 @@ pub use administration::AdminReply;
 /// repeated on the next connection. A write that was in flight fails with an error whose
 /// [`Error::outcome_unknown`] is true.
 ///
-/// All paths, in arguments and in results, are relative to the chroot of the connect string.
+/// All paths, in arguments and in results, are relative to the [chroot](Client::chroot).
 #[derive(Clone, Debug)]
-pub struct Client(Arc<Shared>, PathSource);
+pub struct Client {
+    shared: Arc<Shared>,
+    /// Empty for the root.
+    chroot: Arc<str>,
+    path_source: PathSource,
+}
 
 /// Where the paths in a client's calls come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,8 +99,15 @@ pub(crate) struct WatchEffects {
 /// the [`Hub`] to a [`crate::session::Session`], and the session's notices back to the hub.
 #[must_use]
 pub fn detached(hosts: &Hosts, options: &Options) -> (Client, Hub) {
-    let (shared, hub) = hub::create_pair(hosts, options);
-    (Client(Arc::new(shared), PathSource::Caller), hub)
+    let (shared, hub) = hub::create_pair(options);
+    (
+        Client {
+            shared: Arc::new(shared),
+            chroot: hosts.chroot.as_str().into(),
+            path_source: PathSource::Caller,
+        },
+        hub,
+    )
 }
 
 impl Client {
@@ -154,7 +166,7 @@ impl Client {
     /// # Errors
     /// Like [`Client::connect`], if the session ends before the first connection.
     pub async fn connected(&self) -> Result<()> {
-        let mut status = self.0.status.clone();
+        let mut status = self.shared.status.clone();
         let changed = status.wait_for(|status| status.state != SessionState::Connecting);
         let end = match changed.await {
             Ok(status) if !status.state.is_final() => return Ok(()),
@@ -167,13 +179,13 @@ impl Client {
     /// The session's id; 0 before the first connection.
     #[must_use]
     pub fn session_id(&self) -> SessionId {
-        self.0.status.borrow().session
+        self.shared.status.borrow().session
     }
 
     /// Returns the credentials with which another client can resume this session.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
-        let status = self.0.status.borrow();
+        let status = self.shared.status.borrow();
         Credentials {
             session: status.session,
             password: status.password,
@@ -183,13 +195,13 @@ impl Client {
     /// How long the servers keep the session without hearing from the client, as negotiated.
     #[must_use]
     pub fn session_timeout(&self) -> Duration {
-        self.0.status.borrow().timeout
+        self.shared.status.borrow().timeout
     }
 
     /// The current state of the session.
     #[must_use]
     pub fn state(&self) -> SessionState {
-        self.0.status.borrow().state
+        self.shared.status.borrow().state
     }
 
     /// Returns a stream of the changes to [`Client::state`] from now on. It ends after a final
@@ -197,7 +209,7 @@ impl Client {
     #[must_use]
     pub fn session_events(&self) -> SessionEvents {
         let (sender, receiver) = mpsc::channel(STATES_MAX);
-        let subscribers = self.0.state.subscribers.lock();
+        let subscribers = self.shared.state.subscribers.lock();
         let mut subscribers = subscribers.unwrap_or_else(PoisonError::into_inner);
         // The list must not grow with dropped streams while the state doesn't change.
         if subscribers.len() == subscribers.capacity() {
@@ -212,24 +224,45 @@ impl Client {
     /// The server the client is connected to.
     #[must_use]
     pub fn server(&self) -> Option<SocketAddr> {
-        self.0.status.borrow().server
+        self.shared.status.borrow().server
     }
 
     /// The latest transaction whose effects the client has seen.
     #[must_use]
     pub fn last_zxid(&self) -> Zxid {
-        Zxid(self.0.state.last_zxid.load(Ordering::Relaxed))
+        Zxid(self.shared.state.last_zxid.load(Ordering::Relaxed))
     }
 
     /// The zxid up to which the watch events of all transactions have been delivered.
     pub(crate) fn last_reply_zxid(&self) -> Zxid {
-        Zxid(self.0.state.last_reply_zxid.load(Ordering::Acquire))
+        Zxid(self.shared.state.last_reply_zxid.load(Ordering::Acquire))
     }
 
     /// The path that all paths are relative to; empty for the root.
     #[must_use]
     pub fn chroot(&self) -> &str {
-        &self.0.chroot
+        &self.chroot
+    }
+
+    /// Returns a view of the same session, in which all paths are relative to `path`, including those of
+    /// watch events. The node doesn't have to exist. Closing a view closes the session.
+    ///
+    /// ```no_run
+    /// # async fn run(client: roo_client::Client) -> roo_client::Result<()> {
+    /// let billing = client.with_chroot("/apps/billing")?;
+    /// let limit = billing.get("/limit").await?; // /apps/billing/limit
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::BadArguments`] if the path is invalid.
+    pub fn with_chroot(&self, path: &str) -> Result<Self> {
+        let (_, server_path) = self.prepare_call("with_chroot", path)?;
+        Ok(Self {
+            chroot: server_path.trim_end_matches('/').into(),
+            ..self.clone()
+        })
     }
 
     /// Closes the session and waits until the servers have deleted its ephemeral nodes. Earlier
@@ -255,11 +288,11 @@ impl Client {
     }
 
     fn new_call(&self) -> CallId {
-        CallId(self.0.state.next_id.fetch_add(1, Ordering::Relaxed))
+        CallId(self.shared.state.next_id.fetch_add(1, Ordering::Relaxed))
     }
 
     fn new_watcher(&self) -> WatcherId {
-        WatcherId(self.0.state.next_id.fetch_add(1, Ordering::Relaxed))
+        WatcherId(self.shared.state.next_id.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Builds an event with a new call id, sends it to the driver, and waits for the call's
@@ -282,14 +315,17 @@ impl Client {
     /// whether the driver is still running.
     fn send_event(&self, event: Event, pending: Option<(CallId, PendingCall)>) -> bool {
         let command = Command::Event(event, pending);
-        self.0.commands.send(command).is_ok()
+        self.shared.commands.send(command).is_ok()
     }
 
     /// Validates `root`, and returns a handle that skips path validation, for use with the paths
     /// that the server lists below `root`.
     pub(crate) fn for_descendants(&self, root: &str) -> Result<Self> {
         self.prepare_call("children", root)?;
-        Ok(Self(Arc::clone(&self.0), PathSource::Server))
+        Ok(Self {
+            path_source: PathSource::Server,
+            ..self.clone()
+        })
     }
 
     /// Converts a caller's path to the path on the server.
@@ -309,16 +345,16 @@ impl Client {
         } else {
             path::is_valid(caller_path)
         };
-        if !is_valid && self.1 == PathSource::Caller {
+        if !is_valid && self.path_source == PathSource::Caller {
             let problem = "a path must start with / and must not contain an empty part, . or .. as a \
                         part, a / at its end, or control or private characters";
             return Err(ErrorKind::BadArguments(problem.into()));
         }
-        let chroot = &self.0.chroot;
+        let chroot = &self.chroot;
         Ok(if chroot.is_empty() {
             Cow::Borrowed(caller_path)
         } else if caller_path == "/" && !is_prefix {
-            Cow::Owned(chroot.clone())
+            Cow::Owned(chroot.to_string())
         } else {
             Cow::Owned(format!("{chroot}{caller_path}"))
         })
@@ -326,11 +362,11 @@ impl Client {
 
     /// Converts a path on the server to one relative to the chroot.
     fn to_client_path(&self, server_path: &str) -> String {
-        hub::strip_chroot(&self.0.chroot, server_path).to_owned()
+        hub::strip_chroot(&self.chroot, server_path).to_owned()
     }
 
     fn call_error(&self, call_info: CallInfo<'_>, kind: ErrorKind) -> Error {
-        let error = Error::new(kind, call_info.operation).with_chroot(&self.0.chroot);
+        let error = Error::new(kind, call_info.operation).with_chroot(&self.chroot);
         match call_info.path {
             Some(path) => error.at(path),
             None => error,
@@ -344,7 +380,7 @@ impl Client {
 
     /// The error for a call whose driver has ended.
     fn driver_ended_error(&self, call_info: CallInfo<'_>) -> Error {
-        let end = self.0.status.borrow().end.clone();
+        let end = self.shared.status.borrow().end.clone();
         self.call_error(call_info, end.unwrap_or(ErrorKind::Closed))
     }
 
@@ -356,7 +392,7 @@ impl Client {
 
     /// Returns the frame unchanged, or `TooLarge` if it exceeds `Options::with_max_packet_bytes`.
     fn check_size(&self, call_info: CallInfo<'_>, frame: Vec<u8>) -> Result<Bytes> {
-        let (bytes, limit) = (frame.len() - 4, self.0.packet_bytes_max);
+        let (bytes, limit) = (frame.len() - 4, self.shared.packet_bytes_max);
         if bytes > limit {
             return Err(self.call_error(call_info, ErrorKind::TooLarge { bytes, limit }));
         }
@@ -430,14 +466,14 @@ impl Client {
         let watcher = call.watch.as_ref().map(|watch| watch.watcher).zip(watcher);
         let pending = PendingCall {
             sender,
-            watcher: watcher.map(Box::new),
+            watcher: watcher.map(|(id, watcher)| Box::new((id, watcher, Arc::clone(&self.chroot)))),
         };
         if !self.send_event(Event::Submit(call), Some((id, pending))) {
             return Err(self.driver_ended_error(call_info));
         }
         let mut cancel = CancelOnDrop {
             id,
-            commands: &self.0.commands,
+            commands: &self.shared.commands,
             is_done: false,
         };
         let outcome = receiver.await;
@@ -456,14 +492,18 @@ impl Client {
     pub(crate) fn background(&self, work: impl Future<Output = ()> + Send + 'static) {
         // If the session has ended, there is nothing left to clean up.
         let work = hub::Background(Box::pin(work));
-        let _ = self.0.commands.send(Command::Background(work));
+        let _ = self.shared.commands.send(Command::Background(work));
     }
 
     /// Returns a number for unique names. No other call returns the same one. Two clients that
     /// resume the same session get the same number with a probability of 2^-64.
     #[must_use]
     pub(crate) fn unique(&self) -> u128 {
-        let number = self.0.state.next_unique.fetch_add(1, Ordering::Relaxed);
+        let number = self
+            .shared
+            .state
+            .next_unique
+            .fetch_add(1, Ordering::Relaxed);
         let session = self.session_id().0.cast_unsigned();
         u128::from(session) << 64 | u128::from(number)
     }

@@ -17,7 +17,6 @@ use roo_proto::ids::{SessionId, Zxid};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::event::{EventMemory, WatchEnd, WatchEvent, Watcher};
-use crate::hosts::Hosts;
 use crate::options::Options;
 use crate::session::{CallId, Event, Failure, Notice, Reply, Status, WatcherId};
 use crate::state::SessionState;
@@ -48,7 +47,8 @@ impl fmt::Debug for Background {
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     pub(crate) sender: oneshot::Sender<Outcome>,
-    pub(crate) watcher: Option<Box<(WatcherId, Watcher)>>,
+    /// With the chroot of the client that sets it.
+    pub(crate) watcher: Option<Box<(WatcherId, Watcher, Arc<str>)>>,
 }
 
 /// A sender of commands that doesn't keep the session alive.
@@ -71,7 +71,6 @@ pub(crate) struct Shared {
     pub(crate) weak: WeakCommands,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) state: Arc<SharedState>,
-    pub(crate) chroot: String,
     pub(crate) packet_bytes_max: usize,
     /// The maximum number of unread events per watch, and the memory budget that all watches share.
     pub(crate) watch_buffer: (usize, Option<EventMemory>),
@@ -105,18 +104,18 @@ impl fmt::Debug for BackgroundTasks {
 pub struct Hub {
     commands: mpsc::UnboundedReceiver<Command>,
     pending: HashMap<CallId, PendingCall, FixedState>,
-    watchers: HashMap<WatcherId, Watcher, FixedState>,
+    /// Each with its chroot.
+    watchers: HashMap<WatcherId, (Watcher, Arc<str>), FixedState>,
     /// Events to return before the next command is read.
     ready: VecDeque<Event>,
     background: BackgroundTasks,
     status: watch::Sender<Status>,
     state: Arc<SharedState>,
-    chroot: String,
     are_clients_dropped: bool,
 }
 
 /// Creates both connected sides: the client's, and the hub for the driver.
-pub(crate) fn create_pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
+pub(crate) fn create_pair(options: &Options) -> (Shared, Hub) {
     let (sender, commands) = mpsc::unbounded_channel();
     let (status, status_receiver) = watch::channel(Status {
         state: SessionState::Connecting,
@@ -138,7 +137,6 @@ pub(crate) fn create_pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
         commands: sender,
         status: status_receiver,
         state: Arc::clone(&state),
-        chroot: hosts.chroot.clone(),
         packet_bytes_max: options.max_packet_bytes,
         watch_buffer: (options.max_buffered_events, options.event_memory.clone()),
     };
@@ -150,7 +148,6 @@ pub(crate) fn create_pair(hosts: &Hosts, options: &Options) -> (Shared, Hub) {
         background: BackgroundTasks::default(),
         status,
         state,
-        chroot: hosts.chroot.clone(),
         are_clients_dropped: false,
     };
     (shared, hub)
@@ -235,22 +232,25 @@ impl Hub {
                 zxid,
                 is_last,
             } => {
+                let chroot = self.watchers.get(&watcher).map_or("", |it| &it.1);
                 let event = WatchEvent {
                     kind,
-                    path: strip_chroot(&self.chroot, &path).to_owned(),
+                    path: strip_chroot(chroot, &path).to_owned(),
                     zxid,
                 };
                 self.on_fired(watcher, event, is_last);
             }
-            Notice::WatchEnded { watcher, end } => match self.watchers.remove(&watcher) {
-                Some(Watcher::One(sender)) => {
-                    let _ = sender.send(Err(end));
+            Notice::WatchEnded { watcher, end } => {
+                match self.watchers.remove(&watcher).map(|it| it.0) {
+                    Some(Watcher::One(sender)) => {
+                        let _ = sender.send(Err(end));
+                    }
+                    Some(Watcher::Stream { end: slot, .. }) => {
+                        let _ = slot.set(end);
+                    }
+                    None => {}
                 }
-                Some(Watcher::Stream { end: slot, .. }) => {
-                    let _ = slot.set(end);
-                }
-                None => {}
-            },
+            }
             Notice::Changed(status) => self.on_changed(status),
         }
     }
@@ -266,8 +266,8 @@ impl Hub {
             return;
         };
         if is_watching && let Some(watcher) = pending.watcher {
-            let (id, watcher) = *watcher;
-            self.watchers.insert(id, watcher);
+            let (id, watcher, chroot) = *watcher;
+            self.watchers.insert(id, (watcher, chroot));
         }
         let _ = pending.sender.send(result);
     }
@@ -277,12 +277,12 @@ impl Hub {
             self.state.last_zxid.fetch_max(zxid.0, Ordering::Relaxed);
         }
         if is_last {
-            if let Some(Watcher::One(sender)) = self.watchers.remove(&id) {
+            if let Some((Watcher::One(sender), _)) = self.watchers.remove(&id) {
                 let _ = sender.send(Ok(event));
             }
             return;
         }
-        let Some(Watcher::Stream { events, end }) = self.watchers.get(&id) else {
+        let Some((Watcher::Stream { events, end }, _)) = self.watchers.get(&id) else {
             return;
         };
         if !events.send(event) {
@@ -320,7 +320,7 @@ impl Drop for Hub {
         status.state = SessionState::Closed;
         status.server = None;
         self.on_changed(status);
-        for (_, watcher) in self.watchers.drain() {
+        for (_, (watcher, _)) in self.watchers.drain() {
             if let Watcher::Stream { end, .. } = watcher {
                 let _ = end.set(WatchEnd::Closed);
             }

@@ -59,7 +59,7 @@ impl Client {
 
     /// The size limit for requests, from `Options::with_max_packet_bytes`.
     pub(crate) fn packet_bytes_max(&self) -> usize {
-        self.0.packet_bytes_max
+        self.shared.packet_bytes_max
     }
 
     /// Returns the error of the first failed operation of a multi, if there is one.

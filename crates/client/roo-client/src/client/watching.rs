@@ -15,7 +15,7 @@ use crate::watch::{OneshotWatch, WatchStream};
 
 impl Client {
     fn new_one_shot_watch(&self, by: WatchedBy, server_path: &str) -> (OneshotWatch, WatchEffects) {
-        let (watch, watcher) = OneshotWatch::new(self.new_watcher(), self.0.weak.clone());
+        let (watch, watcher) = OneshotWatch::new(self.new_watcher(), self.shared.weak.clone());
         let new_watch = NewWatch {
             watcher: watch.id(),
             by,
@@ -108,8 +108,8 @@ impl Client {
             WatchMode::Persistent => (WatchedBy::Persistent, 0),
             WatchMode::PersistentRecursive => (WatchedBy::PersistentRecursive, 1),
         };
-        let commands = self.0.weak.clone();
-        let (default_max, memory) = self.0.watch_buffer.clone();
+        let commands = self.shared.weak.clone();
+        let (default_max, memory) = self.shared.watch_buffer.clone();
         let buffer = (unread_max.unwrap_or(default_max), memory);
         let (stream, watcher) = WatchStream::new(self.new_watcher(), buffer, commands);
         let new_watch = NewWatch {

@@ -295,6 +295,26 @@ async fn paths_are_below_the_chroot() {
 }
 
 #[tokio::test]
+async fn views_of_a_session_see_paths_below_their_own_chroots() {
+    let server = Server::start();
+    let root = server.client().await;
+    let outer = root.with_chroot("/").unwrap().with_chroot("/a").unwrap();
+    let inner = outer.with_chroot("/b").unwrap();
+    assert!(outer.with_chroot("/..").is_err());
+    inner.create_parents("/c").await.unwrap();
+    let mut watches = Vec::new();
+    for (view, path) in [(&root, "/a/b/c"), (&outer, "/b/c"), (&inner, "/c")] {
+        watches.push((view.exists_and_watch(path).await.unwrap().1, path));
+    }
+    assert_eq!(create(&inner, "/c", NodeKind::Ephemeral).await.path, "/c");
+    drop(inner);
+    for (watch, path) in watches {
+        assert_eq!(watch.await.unwrap().path, path);
+    }
+    assert_eq!(root.ephemerals("/").await.unwrap(), ["/a/b/c"]);
+}
+
+#[tokio::test]
 async fn a_whole_subtree_is_deleted() {
     let (_server, client) = setup().await;
     put(&client, "/t", "").await;
