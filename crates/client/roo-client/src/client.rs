@@ -479,6 +479,7 @@ impl Client {
         let outcome = receiver.await;
         drop(frame);
         cancel.is_done = true;
+        tracing::trace!(operation = call_info.operation, path = call_info.path, error = ?outcome.as_ref().ok().and_then(|it| it.as_ref().err()).map(|it| &it.why), "call completed");
         outcome.map_err(|_| {
             self.driver_ended_error(call_info)
                 .with_sent(on_loss == OnLoss::Fail)

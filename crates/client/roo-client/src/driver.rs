@@ -183,6 +183,9 @@ impl Driver {
 
     /// Passes an event to the session and carries out the effects.
     fn handle(&mut self, now: Time, event: Event) {
+        if let Event::LinkClosed { why, .. } | Event::LinkRejected { why, .. } = &event {
+            tracing::debug!("connection failed: {why}");
+        }
         self.session.handle(now, event, &mut self.effects);
         self.execute_effects();
     }
@@ -313,6 +316,7 @@ impl Driver {
                 });
             }
             Effect::OpenLink { link, address } => {
+                tracing::debug!(%address, "connecting");
                 let (dialer, name) = (self.dialer.clone(), self.name(address));
                 let attempt = self.tasks.spawn(async move {
                     match dialer.dial(address, &name).await {

@@ -293,11 +293,17 @@ impl Hub {
     }
 
     fn on_changed(&mut self, status: Status) {
-        let state = status.state;
+        let Status {
+            state,
+            session,
+            server,
+            ..
+        } = status;
         let before = self.status.send_replace(status);
         if before.state == state {
             return;
         }
+        tracing::debug!(%session, ?state, ?server, "the session's state has changed");
         let subscribers = self.state.subscribers.lock();
         let mut subscribers = subscribers.unwrap_or_else(PoisonError::into_inner);
         subscribers.retain(|subscriber| {

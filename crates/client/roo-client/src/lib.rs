@@ -54,6 +54,11 @@
 //! request. If no server can be trusted or the login fails, [`Client::connect`] returns at once
 //! with an error that says what to do.
 //!
+//! # Tracing
+//!
+//! The client reports connections and the session's state as [`tracing`] events at the level `DEBUG`, and
+//! each call at `TRACE`, in the caller's span. Events contain paths, but no data or credentials.
+//!
 //! # Features
 //!
 //! | feature | default | what it does |
