@@ -143,30 +143,30 @@ impl Api {
     /// How many pods a StatefulSet should have.
     async fn replicas(&self, stateful_set: &str) -> Result<u64, ApiError> {
         let (address, namespace, token) = (&self.address, &self.namespace, &self.token);
-        // With HTTP/1.0, the response isn't chunked and ends when the connection closes, so the
-        // client for four-letter words can send this request.
-        let request = format!(
-            "GET /apis/apps/v1/namespaces/{namespace}/statefulsets/{stateful_set}/scale HTTP/1.0\r\n\
-             Host: {address}\r\nAuthorization: Bearer {token}\r\nAccept: application/json\r\n\r\n"
-        );
-        match self.client.ask(address, &request).await {
-            Ok(response) => parse_scale(&response),
+        let request = hyper::Request::get(format!(
+            "/apis/apps/v1/namespaces/{namespace}/statefulsets/{stateful_set}/scale"
+        ))
+        .header("Authorization", format!("Bearer {token}"))
+        .header("Accept", "application/json");
+        match self.client.http(address, request, "").await {
+            Ok((status, body)) => parse_scale(status, &body),
             Err(error) => Err(ApiError::Unavailable(format!("{address}: {error}"))),
         }
     }
 }
 
-fn parse_scale(response: &str) -> Result<u64, ApiError> {
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((response, ""));
-    let status = head.lines().next().unwrap_or_default();
+fn parse_scale(status: u16, body: &str) -> Result<u64, ApiError> {
     let body: Value = serde_json::from_str(body).unwrap_or_default();
-    let why = || body["message"].as_str().unwrap_or(status).to_owned();
-    match status.split(' ').nth(1) {
+    let why = || {
+        body["message"].as_str().map_or_else(
+            || format!("unexpected response with status {status}"),
+            str::to_owned,
+        )
+    };
+    match status {
         // Kubernetes omits `spec.replicas` if it's 0.
-        Some("200") if body["kind"] == "Scale" => {
-            Ok(body["spec"]["replicas"].as_u64().unwrap_or(0))
-        }
-        Some("401" | "403" | "404") => Err(ApiError::Refused(why())),
+        200 if body["kind"] == "Scale" => Ok(body["spec"]["replicas"].as_u64().unwrap_or(0)),
+        401 | 403 | 404 => Err(ApiError::Refused(why())),
         _ => Err(ApiError::Unavailable(why())),
     }
 }
@@ -212,13 +212,12 @@ mod tests {
     fn names_and_responses_are_parsed() {
         assert_eq!(split_pod_name("zk-1-10.zk-headless"), Some(("zk-1", 10)));
         assert_eq!(split_pod_name("zk-a"), None);
-        let parse = |status, body| parse_scale(&format!("HTTP/1.0 {status}\r\nA: b\r\n\r\n{body}"));
         let three = r#"{"kind":"Scale","spec":{"replicas":3}}"#;
-        assert_eq!(parse("200 OK", three), Ok(3));
-        assert_eq!(parse("200 OK", r#"{"kind":"Scale","spec":{}}"#), Ok(0));
-        let truncated = ApiError::Unavailable("HTTP/1.0 200 OK".into());
-        assert_eq!(parse("200 OK", &three[..20]), Err(truncated));
+        assert_eq!(parse_scale(200, three), Ok(3));
+        assert_eq!(parse_scale(200, r#"{"kind":"Scale","spec":{}}"#), Ok(0));
+        let truncated = ApiError::Unavailable("unexpected response with status 200".into());
+        assert_eq!(parse_scale(200, &three[..20]), Err(truncated));
         let refused = ApiError::Refused("no".into());
-        assert_eq!(parse("403 Forbidden", r#"{"message":"no"}"#), Err(refused));
+        assert_eq!(parse_scale(403, r#"{"message":"no"}"#), Err(refused));
     }
 }

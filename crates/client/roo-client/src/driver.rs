@@ -38,7 +38,7 @@ mod stream;
 #[cfg(feature = "tls")]
 mod tls;
 
-pub use four_letter_word::four_letter_word;
+pub use four_letter_word::{exchange, four_letter_word};
 pub use stream::Duplex;
 pub(crate) use stream::Opener;
 

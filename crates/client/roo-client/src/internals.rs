@@ -1,6 +1,8 @@
 //! What RooKeeper's own programs and its simulator need beyond the public API. It can change in any release.
 
 pub use crate::client::detached;
+#[cfg(feature = "driver")]
+pub use crate::driver::exchange;
 pub use crate::event::{EventMemory, HeldEvent};
 pub use crate::hub::Hub;
 pub use crate::recipes::kazoo::block_kazoo;

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use hyper::http::request::{Builder, Request};
 use roo_credentials::host_dir::HostDir;
 use roo_credentials::join::{Grant, JoinRequest, Token, hash};
 use roo_shell::failure::{Exit, Failure, Result};
@@ -41,7 +42,7 @@ pub(super) async fn send(
             match http(
                 &client.with_timeout(REQUEST_TIMEOUT),
                 server,
-                "POST /join",
+                Request::post("/join"),
                 &json!(request).to_string(),
             )
             .await
@@ -80,7 +81,7 @@ fn unavailable(server: &str, why: &str) -> Failure {
 
 /// Fetches the CA's certificate, and returns a client that trusts only this CA.
 async fn pinned_client(server: &str, token: &Token, dir: &HostDir) -> Result<FourLetterClient> {
-    let (status, ca) = http(&FourLetterClient::plain(), server, "GET /ca", "").await?;
+    let (status, ca) = http(&FourLetterClient::plain(), server, Request::get("/ca"), "").await?;
     if matches!(status, 0 | 503) {
         return Err(unavailable(
             server,
@@ -108,31 +109,18 @@ async fn pinned_client(server: &str, token: &Token, dir: &HostDir) -> Result<Fou
     ))
 }
 
-/// Returns the status, or 0, and the body. A response of HTTP/1.0 ends with its connection, like that
-/// of a four-letter word.
+/// Returns the status and the body.
 async fn http(
     client: &FourLetterClient,
     server: &str,
-    line: &str,
+    request: Builder,
     body: &str,
 ) -> Result<(u16, String)> {
-    let request = format!(
-        "{line} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    let response = client
-        .ask(server, &request)
+    client
+        .http(server, request, body)
         .await
         .map_err(|error| match error.kind {
             ProbeErrorKind::Unreachable => unavailable(server, &error.message),
             _ => Failure::failed(format!("{server} isn't trusted: {error}")),
-        })?;
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    Ok((
-        head.split(' ')
-            .nth(1)
-            .and_then(|it| it.parse().ok())
-            .unwrap_or(0),
-        body.to_owned(),
-    ))
+        })
 }

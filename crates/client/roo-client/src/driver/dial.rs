@@ -18,6 +18,15 @@ pub(super) enum Stream {
     Layered(Box<dyn Duplex>),
 }
 
+impl Stream {
+    pub(super) fn boxed(self) -> Box<dyn Duplex> {
+        match self {
+            Self::Plain(stream) => Box::new(stream),
+            Self::Layered(stream) => stream,
+        }
+    }
+}
+
 /// Why a connection can't be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum DialError {
@@ -96,16 +105,13 @@ impl Dialer {
         word: &str,
         max_bytes: u64,
     ) -> Result<Vec<u8>, DialError> {
-        let reply = match self.dial(address, name).await? {
-            Stream::Plain(stream) => send_command(stream, word, max_bytes).await,
-            Stream::Layered(stream) => send_command(stream, word, max_bytes).await,
-        };
+        let reply = send_command(self.dial(address, name).await?.boxed(), word, max_bytes).await;
         reply.map_err(|error| DialError::from_io(&error))
     }
 }
 
 /// Sends a four-letter word. The server replies and closes the connection.
-async fn send_command(
+pub(super) async fn send_command(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     word: &str,
     max_bytes: u64,

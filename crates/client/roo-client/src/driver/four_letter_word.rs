@@ -2,8 +2,9 @@
 
 use tokio::time::timeout;
 
-use super::dial::{DialError, Dialer};
+use super::dial::{DialError, Dialer, send_command};
 use super::resolve;
+use super::stream::Duplex;
 use crate::error::{Error, ErrorKind, Result};
 use crate::hosts::{self, Servers};
 use crate::options::Options;
@@ -18,6 +19,20 @@ const REPLY_BYTES_MAX: u64 = 4 << 20;
 /// [`ErrorKind::BadConnectString`], [`ErrorKind::Unreachable`], [`ErrorKind::Rejected`], and
 /// [`ErrorKind::TimedOut`].
 pub async fn four_letter_word(server: &str, word: &str, options: &Options) -> Result<String> {
+    let reply = exchange(server, options, |stream| {
+        send_command(stream, word, REPLY_BYTES_MAX)
+    })
+    .await?;
+    Ok(String::from_utf8_lossy(&reply).into_owned())
+}
+
+/// Runs `request` on a new connection to a server, with each of its addresses until one succeeds.
+/// The options and errors are those of [`four_letter_word`].
+pub async fn exchange<T, F: Future<Output = std::io::Result<T>>>(
+    server: &str,
+    options: &Options,
+    request: impl Fn(Box<dyn Duplex>) -> F,
+) -> Result<T> {
     let to_error = |kind| Error::new(kind, "four-letter word");
     let hosts = hosts::parse(server)?;
     let host = match &hosts.servers {
@@ -36,11 +51,13 @@ pub async fn four_letter_word(server: &str, word: &str, options: &Options) -> Re
             DialError::Failed("the host name doesn't resolve to an address".into());
         for resolved in endpoints.map_err(DialError::Failed)? {
             let (address, name) = (resolved.endpoint.address, resolved.name);
-            match dialer
-                .send_command(address, &name, word, REPLY_BYTES_MAX)
-                .await
-            {
-                Ok(reply) => return Ok(String::from_utf8_lossy(&reply).into_owned()),
+            let attempt = async {
+                request(dialer.dial(address, &name).await?.boxed())
+                    .await
+                    .map_err(|it| DialError::from_io(&it))
+            };
+            match attempt.await {
+                Ok(reply) => return Ok(reply),
                 Err(error) => last_error = error,
             }
         }
