@@ -44,3 +44,20 @@ jobs:
           toolchain: 1.95.0
       - run: sudo apt-get update && sudo apt-get install --yes valgrind
       - run: cargo xtask instructions
+
+  client:
+    strategy:
+      matrix:
+        include:
+          - { rust: 1.85.0, features: driver }
+          - { rust: 1.89.0, features: "dns-srv,sasl,tls" }
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+        with:
+          toolchain: ${{ matrix.rust }}
+      - run: cargo check --package roo-client --features ${{ matrix.features }}

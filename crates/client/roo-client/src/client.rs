@@ -505,7 +505,7 @@ impl Client {
             .state
             .next_unique
             .fetch_add(1, Ordering::Relaxed);
-        let session = self.session_id().0.cast_unsigned();
+        let session = self.session_id().0 as u64;
         u128::from(session) << 64 | u128::from(number)
     }
 

@@ -171,9 +171,10 @@ impl Driver {
     fn process_caller_events(&mut self) -> usize {
         let now = self.now();
         let mut received = 0;
-        while received < EVENTS_MAX
-            && let Some(event) = self.hub.try_next()
-        {
+        while received < EVENTS_MAX {
+            let Some(event) = self.hub.try_next() else {
+                break;
+            };
             received += 1;
             self.handle(now, event);
         }
@@ -287,10 +288,10 @@ impl Driver {
 
     /// Writes all buffered frames.
     fn write(&mut self) {
-        if let Some(link) = &mut self.link
-            && let Err(error) = link.write()
-        {
-            self.link_failed(&error);
+        if let Some(link) = &mut self.link {
+            if let Err(error) = link.write() {
+                self.link_failed(&error);
+            }
         }
     }
 

@@ -265,7 +265,7 @@ impl Hub {
         let Some(pending) = self.pending.remove(&call) else {
             return;
         };
-        if is_watching && let Some(watcher) = pending.watcher {
+        if let Some(watcher) = pending.watcher.filter(|_| is_watching) {
             let (id, watcher, chroot) = *watcher;
             self.watchers.insert(id, (watcher, chroot));
         }

@@ -61,6 +61,8 @@
 //!
 //! # Features
 //!
+//! The crate needs Rust 1.85, and 1.89 with the features that are off by default.
+//!
 //! | feature | default | what it does |
 //! |---|---|---|
 //! | `driver` | yes | [`Client::connect`], with sockets and timers from tokio |

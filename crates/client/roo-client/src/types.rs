@@ -37,7 +37,7 @@ impl NodeKind {
         // For a node with a time to live, the owner's highest 8 bits are set and the next 16 are
         // clear. A session id can't look like this, since its highest byte is the server's id,
         // which is at most 254.
-        let bits = owner.cast_unsigned();
+        let bits = owner as u64;
         match owner {
             0 => Self::Persistent,
             i64::MIN => Self::Container,

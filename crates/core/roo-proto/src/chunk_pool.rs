@@ -52,9 +52,11 @@ impl ChunkPool {
     /// Switches to the oldest full chunk if all of its buffers have been freed, or else to a new
     /// one.
     fn change_chunk(&mut self) {
-        let next = self
+        let is_free = self
             .full
-            .pop_front_if(|oldest| oldest.try_reclaim(CHUNK_BYTES));
+            .front_mut()
+            .is_some_and(|oldest| oldest.try_reclaim(CHUNK_BYTES));
+        let next = if is_free { self.full.pop_front() } else { None };
         let next = next.unwrap_or_else(|| BytesMut::with_capacity(CHUNK_BYTES));
         let full = core::mem::replace(&mut self.chunk, next);
         self.full.push_back(full);

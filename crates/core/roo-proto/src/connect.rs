@@ -141,7 +141,7 @@ impl ConnectResponse {
 pub fn session_password(session: SessionId) -> [u8; PASSWORD_SIZE] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;
-    let mut state = ((session.0 ^ 0xB341_5C00).cast_unsigned() ^ MULTIPLIER) & MASK;
+    let mut state = ((session.0 ^ 0xB341_5C00) as u64 ^ MULTIPLIER) & MASK;
     let mut password = [0; PASSWORD_SIZE];
     for word in password.chunks_exact_mut(4) {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xB) & MASK;

@@ -44,12 +44,12 @@ pub struct Fingerprint(pub u64);
 
 impl Fingerprint {
     fn decode(r: &mut Reader<'_>) -> Result<Self> {
-        Ok(Self(r.i64()?.cast_unsigned()))
+        Ok(Self(r.i64()? as u64))
     }
 
     /// Appends the fingerprint to a request or a reply.
     pub fn encode(self, out: &mut Vec<u8>) {
-        jute::put_i64(out, self.0.cast_signed());
+        jute::put_i64(out, self.0 as i64);
     }
 }
 

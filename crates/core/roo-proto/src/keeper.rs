@@ -87,7 +87,7 @@ impl KeeperOp<'_> {
             }
             Self::RemoveRecursive { path, limit } => {
                 jute::put_string(out, path);
-                jute::put_i32(out, limit.cast_signed());
+                jute::put_i32(out, *limit as i32);
             }
             Self::CheckStat {
                 path,
@@ -186,7 +186,7 @@ pub(crate) fn decode_op<'a>(op: i32, r: &mut Reader<'a>) -> Result<KeeperOp<'a>,
         },
         op_code::REMOVE_RECURSIVE => KeeperOp::RemoveRecursive {
             path,
-            limit: number.cast_unsigned(),
+            limit: number as u32,
         },
         op_code::CHECK_STAT => KeeperOp::CheckStat {
             path,
@@ -208,7 +208,7 @@ pub(crate) fn request<'a>(op: i32, r: &mut Reader<'a>) -> Result<Request<'a>, Ba
         }
         op_code::LIST_RECURSIVE => Request::ListRecursive {
             path: r.required_string()?,
-            limit: r.i32()?.cast_unsigned(),
+            limit: r.i32()? as u32,
         },
         op_code::KEEPER_MULTI => Request::Multi(request::multi(op, r)?),
         op_code::KEEPER_MULTI_READ => Request::KeeperMultiRead(multi_read(r)?),

@@ -108,7 +108,7 @@ pub fn sequential(prefix: &str, sequence: i32) -> String {
     for digit in digits.iter_mut().rev() {
         (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
     }
-    [prefix, str::from_utf8(&digits).unwrap_or_default()].concat()
+    [prefix, core::str::from_utf8(&digits).unwrap_or_default()].concat()
 }
 
 /// Whether `path` is `ancestor` or one of its descendants.

@@ -193,9 +193,10 @@ impl Client {
             self.call_error(call_info, ErrorKind::BadArguments(why))
         };
         let mut ancestor = own_quota_path.as_str();
-        while let Some((parent, _)) = ancestor.rsplit_once('/')
-            && parent.len() > QUOTA.len()
-        {
+        while let Some((parent, _)) = ancestor.rsplit_once('/') {
+            if parent.len() <= QUOTA.len() {
+                break;
+            }
             if self
                 .read_quota_node(call_info, &join(parent, QUOTA_LIMITS))
                 .await?

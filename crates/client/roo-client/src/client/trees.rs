@@ -21,9 +21,10 @@ impl Client {
         let (call_info, server_path) = self.prepare_call("create_parents", path)?;
         let mut ancestors = Vec::new();
         let mut current = &*server_path;
-        while let Some((parent, _)) = path::split(current)
-            && parent != "/"
-        {
+        while let Some((parent, _)) = path::split(current) {
+            if parent == "/" {
+                break;
+            }
             ancestors.push(parent);
             current = parent;
         }

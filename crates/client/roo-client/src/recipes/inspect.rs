@@ -54,7 +54,7 @@ impl Claim {
             recipe: name.recipe,
             layout: name.layout,
             is_shared: name.kind == Kind::Shared,
-            position: name.sequence.cast_unsigned(),
+            position: name.sequence as u32,
         })
     }
 

@@ -153,9 +153,10 @@ impl Session {
         if let Phase::AwaitLink { address, .. }
         | Phase::AwaitHandshake { address, .. }
         | Phase::LoggingIn { address, .. } = self.phase
-            && self.connecting.failures.len() < FAILURES_MAX
         {
-            self.connecting.failures.push(format!("{address}: {why}"));
+            if self.connecting.failures.len() < FAILURES_MAX {
+                self.connecting.failures.push(format!("{address}: {why}"));
+            }
         }
         self.try_next(now, effects);
     }

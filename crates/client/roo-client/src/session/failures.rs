@@ -77,10 +77,10 @@ impl Session {
                 RequestKind::Call { id, is_awaited, .. } if *id == call => Some(is_awaited),
                 _ => None,
             });
-            if let Some(is_awaited) = sent
-                && std::mem::replace(is_awaited, false)
-            {
-                complete(call, Err(failure(true)), effects);
+            if let Some(is_awaited) = sent {
+                if std::mem::replace(is_awaited, false) {
+                    complete(call, Err(failure(true)), effects);
+                }
             }
         }
     }
@@ -100,9 +100,10 @@ impl Session {
         });
         let queued = self.queue.iter().find(|call| !call.has_no_timeout);
         let first = first.or(queued.map(|call| call.id));
-        while let Some((_, call)) = self.deadlines.front()
-            && first.is_none_or(|first| *call < first)
-        {
+        while let Some((_, call)) = self.deadlines.front() {
+            if first.is_some_and(|first| *call >= first) {
+                break;
+            }
             self.deadlines.pop_front();
         }
     }

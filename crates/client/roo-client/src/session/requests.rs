@@ -52,9 +52,10 @@ impl Session {
         if self.link().is_none() {
             return;
         }
-        while self.sent.len() < self.options.max_in_flight.max(1)
-            && let Some(next) = self.next_call(now, effects)
-        {
+        while self.sent.len() < self.options.max_in_flight.max(1) {
+            let Some(next) = self.next_call(now, effects) else {
+                break;
+            };
             match next {
                 NextCall::Send(call) => self.send_call(now, call, effects),
                 NextCall::Failed => {}
@@ -96,10 +97,10 @@ impl Session {
             complete(call.id, Err(failure), effects);
             return;
         }
-        if let Some(timeout) = self.options.request_timeout
-            && !call.has_no_timeout
-        {
-            self.deadlines.push_back((now.after(timeout), call.id));
+        if let Some(timeout) = self.options.request_timeout {
+            if !call.has_no_timeout {
+                self.deadlines.push_back((now.after(timeout), call.id));
+            }
         }
         self.queue.push_back(call);
         self.send_queued(now, effects);
@@ -153,10 +154,10 @@ impl Session {
             return;
         }
         for sent in &mut self.sent {
-            if let RequestKind::Call { id, is_awaited, .. } = &mut sent.kind
-                && *id == call
-            {
-                *is_awaited = false;
+            if let RequestKind::Call { id, is_awaited, .. } = &mut sent.kind {
+                if *id == call {
+                    *is_awaited = false;
+                }
             }
         }
     }

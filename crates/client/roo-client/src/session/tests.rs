@@ -224,9 +224,10 @@ impl Script {
     /// Advances the clock, handling each deadline on the way.
     fn pass(&mut self, ms: u64) -> &mut Self {
         let end = Time(self.now.0 + ms);
-        while let Some(next) = self.session.next_deadline()
-            && next <= end
-        {
+        while let Some(next) = self.session.next_deadline() {
+            if next > end {
+                break;
+            }
             self.now = self.now.max(next);
             self.tell(Event::DeadlineReached);
         }
@@ -304,13 +305,13 @@ fn notified(notice: Notice) -> String {
 /// Describes a frame in words.
 fn describe(frame: &[u8], state: SessionState) -> String {
     let packet = &frame[4..];
-    if !state.is_connected()
-        && let Ok(connect) = ConnectRequest::decode(packet)
-    {
-        return format!(
-            "send connect {} after {}",
-            connect.session, connect.last_zxid_seen
-        );
+    if !state.is_connected() {
+        if let Ok(connect) = ConnectRequest::decode(packet) {
+            return format!(
+                "send connect {} after {}",
+                connect.session, connect.last_zxid_seen
+            );
+        }
     }
     let (header, body) = RequestHeader::split(packet).expect("a header");
     let request = request::decode(header.op, body, usize::MAX).expect("a request");

@@ -116,8 +116,11 @@ impl Image {
             data_bytes: 0,
             path_bytes: root.len(),
         };
-        read_nodes(client, &root, concurrency, |parent, node, mut names| {
-            for name in names.extract_if(.., |name| (self.skip)(parent, name)) {
+        read_nodes(client, &root, concurrency, |parent, node, names| {
+            let (skipped, names): (Vec<_>, Vec<_>) = names
+                .into_iter()
+                .partition(|name| (self.skip)(parent, name));
+            for name in skipped {
                 self.skipped.insert(path::join(parent, &name));
             }
             let lengths = names.iter().map(|name| parent.len() + 1 + name.len());
@@ -149,9 +152,10 @@ impl Image {
     /// excluded subtree, also updates `skipped`.
     pub(super) fn filter_change(&mut self, kind: EventKind, changed: &str) -> bool {
         let (mut ancestor, mut topmost_skipped) = (changed, None);
-        while ancestor.len() > self.root.len()
-            && let Some((parent, name)) = path::split(ancestor)
-        {
+        while ancestor.len() > self.root.len() {
+            let Some((parent, name)) = path::split(ancestor) else {
+                break;
+            };
             if (self.skip)(parent, name) {
                 topmost_skipped = Some(ancestor);
             }
@@ -172,11 +176,12 @@ impl Image {
             .into_iter()
             .flat_map(|transaction| transaction.changes)
         {
-            if let Some(stat) = change.parent
-                && let Some((parent, _)) = path::split(&change.path)
-                && let Some(parent) = self.nodes.get_mut(parent)
-            {
-                parent.stat = stat;
+            if let Some(stat) = change.parent {
+                if let Some((parent, _)) = path::split(&change.path) {
+                    if let Some(parent) = self.nodes.get_mut(parent) {
+                        parent.stat = stat;
+                    }
+                }
             }
             if !self.filter_change(change.kind, &change.path) {
                 continue;

@@ -29,9 +29,10 @@ pub(super) async fn walk<F: Future>(
     let mut unread = VecDeque::from([root.to_owned()]);
     let mut in_flight = FuturesOrdered::new();
     loop {
-        while in_flight.len() < concurrency.max(1)
-            && let Some(path) = unread.pop_front()
-        {
+        while in_flight.len() < concurrency.max(1) {
+            let Some(path) = unread.pop_front() else {
+                break;
+            };
             in_flight.push_back(join(ready(path.clone()), read(path)));
         }
         let Some((parent, output)) = in_flight.next().await else {

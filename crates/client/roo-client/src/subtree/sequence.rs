@@ -10,5 +10,5 @@ pub const COUNTER_CHILD: &str = "roo-restore-counter";
 /// deletions, so their mean is the number of creations.
 #[must_use]
 pub fn next_sequence(stat: &Stat) -> i64 {
-    i64::midpoint(stat.cversion.into(), stat.num_children.into())
+    (i64::from(stat.cversion) + i64::from(stat.num_children)) / 2
 }

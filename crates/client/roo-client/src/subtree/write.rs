@@ -191,11 +191,11 @@ impl<P: FnMut(usize)> Batch<'_, P> {
     /// Sends the operations, if there are any. That completes the changes before the index `end`.
     async fn send(&mut self, end: usize) -> Result<(), PartialWrite> {
         let ops = std::mem::take(&mut self.ops);
-        if !ops.is_empty()
-            && let Err(error) = self.client.multi(ops).await
-        {
-            let failed = self.change_indexes.get(error.failed_op().unwrap_or(0));
-            return Err(self.failure(failed.copied().unwrap_or(self.done), error));
+        if !ops.is_empty() {
+            if let Err(error) = self.client.multi(ops).await {
+                let failed = self.change_indexes.get(error.failed_op().unwrap_or(0));
+                return Err(self.failure(failed.copied().unwrap_or(self.done), error));
+            }
         }
         (self.progress)(end - self.done);
         self.change_indexes.clear();

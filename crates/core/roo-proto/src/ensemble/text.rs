@@ -27,7 +27,7 @@ pub fn parse_text_version(text: &str) -> Option<i64> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
-    u64::from_str_radix(text, 16).ok().map(u64::cast_signed)
+    u64::from_str_radix(text, 16).ok().map(|it| it as i64)
 }
 
 impl Ensemble {
@@ -147,7 +147,7 @@ fn hash_order(keys: impl Iterator<Item = i64>) -> Vec<i64> {
     }
     let mask = u64::try_from(buckets - 1).unwrap_or(u64::MAX);
     keys.sort_by_key(|key| {
-        let bits = key.cast_unsigned();
+        let bits = *key as u64;
         let hash = (bits ^ (bits >> 32)) & 0xFFFF_FFFF;
         ((hash ^ (hash >> 16)) & mask, *key)
     });

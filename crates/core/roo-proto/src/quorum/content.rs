@@ -72,7 +72,7 @@ pub fn encode_protocol_version(version: i32) -> Bytes {
 /// epoch before, so that this acknowledgement doesn't count.
 pub fn decode_current_epoch(data: Option<&[u8]>) -> Result<Option<u32>> {
     let epoch = required(data)?.i32()?;
-    Ok((epoch != -1).then_some(epoch.cast_unsigned()))
+    Ok((epoch != -1).then_some(epoch as u32))
 }
 
 /// ACKEPOCH: encodes the learner's current epoch.

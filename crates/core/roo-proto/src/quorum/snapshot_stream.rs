@@ -135,7 +135,7 @@ impl SnapshotScanner {
             return Ok(());
         }
         self.number_size = 0;
-        self.on_number(self.number.cast_signed())
+        self.on_number(self.number as i32)
     }
 
     fn on_number(&mut self, value: i32) -> Result<()> {
@@ -176,7 +176,7 @@ impl SnapshotScanner {
     /// Advances to the next length or count in the ACL table, or to the first node after the table.
     fn expect_acl_field(&mut self) {
         if self.strings > 0 {
-            let is_scheme = self.strings.is_multiple_of(2);
+            let is_scheme = self.strings % 2 == 0;
             self.skip += if is_scheme { PERMS_SIZE } else { 0 };
             self.next = Field::AclString;
         } else if self.acls > 0 {

@@ -10,7 +10,7 @@ use crate::{frame, op_code};
 impl Request<'_> {
     /// The operation's number, one of [`crate::op_code`].
     #[must_use]
-    pub const fn op(&self) -> i32 {
+    pub fn op(&self) -> i32 {
         match self {
             Self::Create(create) => create.op,
             Self::Delete { .. } => op_code::DELETE,
@@ -122,7 +122,7 @@ impl Request<'_> {
             Self::ChildrenPage(page) => page.encode(out),
             Self::ListRecursive { path, limit } => {
                 put_str(out, path);
-                put_i32(out, limit.cast_signed());
+                put_i32(out, *limit as i32);
             }
             Self::KeeperMultiRead(reads) => {
                 for read in reads {

@@ -50,7 +50,7 @@ impl Fixture {
             }
             writes += 1;
             let fault = [Fault::DropRequest, Fault::DropReply][writes / every % 2];
-            usize::is_multiple_of(writes, every).then_some(fault)
+            (writes % every == 0).then_some(fault)
         });
         (client, proxy)
     }
