@@ -9,6 +9,7 @@ mod documents;
 mod fuzz;
 mod gen_code;
 mod packages;
+mod public_api;
 mod release;
 mod tidy;
 mod tools;

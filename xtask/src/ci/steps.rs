@@ -139,7 +139,12 @@ pub(super) static STEPS: &[Step] = &[
     .group(Group::Background),
     step("docs", &[], |size| {
         let strict = [("RUSTDOCFLAGS", "--deny warnings")];
-        cargo("doc", size.features(), &["--no-deps"], &strict)
+        cargo("doc", size.features(), &["--no-deps"], &strict)?;
+        // The list depends on the features, and on the version of rustdoc.
+        match size {
+            Size::Short => Ok(()),
+            Size::Full => crate::public_api::check(),
+        }
     })
     .group(Group::Background),
     // The other steps of the full run have all features, but `cargo run` has none.
