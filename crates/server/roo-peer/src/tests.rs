@@ -32,7 +32,7 @@ macro_rules! count {
 mod apache;
 mod apache_logins;
 mod certificates;
-mod conformance;
+pub(crate) mod conformance;
 mod connections;
 mod instances;
 mod logins;

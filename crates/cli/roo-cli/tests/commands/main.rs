@@ -17,6 +17,7 @@ mod members;
 mod migrate;
 mod mirror;
 mod observe;
+mod old_files;
 mod output;
 mod quota;
 mod repair;

@@ -282,3 +282,45 @@ fn invalid_messages_are_refused_with_a_reason() {
         "1 sessions with 0 timeouts"
     );
 }
+
+/// The file has a frame in each line. Never change it: later versions must understand these bytes.
+#[test]
+fn frames_of_version_0_4_0_keep_their_meaning() {
+    let members = ensemble(&[(1, 1), (2, 2)]);
+    let hello = LocalServer {
+        id: ServerId(1),
+        identity: None,
+        cluster_id: None,
+        client_ports: crate::ClientPortNumbers::default(),
+        ensemble: members.clone(),
+        instance: crate::transport::instances::InstanceId(7),
+        own_member: None,
+    }
+    .hello(ServerId(2), Purpose::Follow);
+    let messages = crate::tests::conformance::every_kind(Ensemble::clone(&members));
+    let (mut count, mut old_messages) = (0, Vec::new());
+    for line in include_str!("../../testdata/frames-0.4.0.txt").lines() {
+        match generated::Frame::decode(&*hex::decode(line).unwrap())
+            .unwrap()
+            .kind
+            .unwrap()
+        {
+            Kind::Hello(it) => {
+                let old = decode::hello(&it).unwrap();
+                assert_eq!(
+                    old,
+                    Hello {
+                        minor: old.minor,
+                        software: old.software.clone(),
+                        ..hello.clone()
+                    }
+                );
+            }
+            Kind::Notification(it) => assert_eq!(decode::notification(it), Ok(looking(5))),
+            Kind::Packets(it) => old_messages.extend(decode::packets(it).unwrap()),
+            other => panic!("{other:?}"),
+        }
+        count += 1;
+    }
+    assert_eq!((count, old_messages), (messages.len() + 2, messages));
+}
