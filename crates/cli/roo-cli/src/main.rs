@@ -236,56 +236,60 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
     {
         let global =
             ConnectArguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
-        return ensemble::members::run(member, &global, matches.get_flag("json"));
+        return ensemble::members::run(member, &global, &mut Output::new(matches.get_flag("json")));
     }
     let arguments = Arguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
     // `global` has the connection options that precede the subcommand.
-    let (global, json) = (arguments.connect, arguments.json);
+    let (global, out) = (arguments.connect, &mut Output::new(arguments.json));
     match arguments.command {
         Some(Command::Extra(extra)) => {
             let sub_matches = matches.subcommand().map(|(_, sub_matches)| sub_matches);
             let connect = sub_matches
                 .and_then(|sub_matches| ConnectArguments::from_arg_matches(sub_matches).ok());
-            shell::run_extra(extra, connect.unwrap_or_default().merge(&global), json)
+            shell::run_extra(
+                extra,
+                connect.unwrap_or_default().merge(&global),
+                out.is_json(),
+            )
         }
         Some(Command::Coordination(command)) => coordination::run(command, &global),
         Some(Command::Mirror(arguments)) => mirror::run(arguments, &global),
-        Some(Command::Console(arguments)) => console::run(arguments, &global, json),
-        Some(Command::Token(arguments)) => roo_ops::setup::tokens::run(arguments, &global, json),
+        Some(Command::Console(arguments)) => console::run(arguments, &global, out),
+        Some(Command::Token(arguments)) => roo_ops::setup::tokens::run(arguments, &global, out),
         Some(Command::Top(arguments)) => top::run(arguments, &global),
         Some(Command::Doctor(arguments)) => doctor::run(arguments, &global),
-        Some(Command::Events(arguments)) => roo_ops::events::run(arguments, &global, json),
-        Some(Command::Undo(arguments)) => roo_ops::undo::run(arguments, &global, json),
-        Some(Command::Migrate(arguments)) => migrate::run(arguments, &global, json),
-        Some(Command::Observe(arguments)) => observe::run(*arguments, &global, json),
-        Some(Command::Client(arguments)) => administration::clients(arguments, &global, json),
+        Some(Command::Events(arguments)) => roo_ops::events::run(arguments, &global, out),
+        Some(Command::Undo(arguments)) => roo_ops::undo::run(arguments, &global, out),
+        Some(Command::Migrate(arguments)) => migrate::run(arguments, &global, out),
+        Some(Command::Observe(arguments)) => observe::run(*arguments, &global, out),
+        Some(Command::Client(arguments)) => administration::clients(arguments, &global, out),
         Some(Command::Quota(arguments)) => quota::run(arguments, &global),
-        Some(Command::Session(arguments)) => administration::sessions(arguments, &global, json),
-        Some(Command::Ping(arguments)) => ping::run(*arguments, &global, json),
-        Some(Command::Leader(arguments)) => ensemble::leader::run(arguments, &global, json),
+        Some(Command::Session(arguments)) => administration::sessions(arguments, &global, out),
+        Some(Command::Ping(arguments)) => ping::run(*arguments, &global, out),
+        Some(Command::Leader(arguments)) => ensemble::leader::run(arguments, &global, out),
         Some(Command::PreStop(arguments)) => pre_stop::run(*arguments, &global),
         Some(Command::Status(arguments)) => ensemble::report::run_status(*arguments, &global),
         Some(Command::Ensemble(arguments)) => {
             // With --temporary, this process proxies all client connections, so it needs many file
             // descriptors.
             let _ = roo_os::process::raise_descriptor_limit();
-            ensemble::run(arguments, &global, json)
+            ensemble::run(arguments, &global, out)
         }
-        Some(Command::Backup(arguments)) => backup::run(arguments, &global, json),
-        Some(Command::Restore(arguments)) => restore::run(*arguments, &global, json),
+        Some(Command::Backup(arguments)) => backup::run(arguments, &global, out),
+        Some(Command::Restore(arguments)) => restore::run(*arguments, &global, out),
         Some(Command::Bench(arguments)) => bench::run(arguments, &global),
         command if global.is_given() => Err(misplaced_options_error(command.is_some())),
         None => print_help(),
         Some(Command::Server(arguments)) => server::run(&arguments),
-        Some(Command::Init(arguments)) => Ok(setup::init(arguments, json)?),
-        Some(Command::Join(arguments)) => Ok(setup::join(&arguments, json)?),
-        Some(Command::Recover(arguments)) => recover::run(arguments, json),
-        Some(Command::Cert(arguments)) => cert::run(&arguments, json),
+        Some(Command::Init(arguments)) => Ok(setup::init(arguments, out)?),
+        Some(Command::Join(arguments)) => Ok(setup::join(&arguments, out)?),
+        Some(Command::Recover(arguments)) => recover::run(arguments, out),
+        Some(Command::Cert(arguments)) => cert::run(&arguments, out),
         Some(Command::Log(arguments)) => files::logs(&arguments),
         Some(Command::Snapshot(arguments)) => files::snapshots(&arguments),
-        Some(Command::Encryption(arguments)) => encryption::run(&arguments, json),
-        Some(Command::Version) => print_version(json),
-        Some(Command::Completions { shell }) => print_completions(shell, json),
+        Some(Command::Encryption(arguments)) => encryption::run(&arguments, out),
+        Some(Command::Version) => print_version(out),
+        Some(Command::Completions { shell }) => print_completions(shell, out),
         Some(Command::Man { dir }) => write_manual(&dir),
     }
 }
@@ -320,18 +324,18 @@ fn print_help() -> Result<()> {
     terminal::print_text(&command().render_help().to_string())
 }
 
-fn print_version(json: bool) -> Result<()> {
+fn print_version(out: &mut Output) -> Result<()> {
     let version = env!("CARGO_PKG_VERSION");
-    Output::new(json).result(format!("roo {version}"), &json!({ "version": version }))
+    out.result(format!("roo {version}"), &json!({ "version": version }))
 }
 
-fn print_completions(shell: Shell, json: bool) -> Result<()> {
+fn print_completions(shell: Shell, out: &mut Output) -> Result<()> {
     let mut command = command();
     // `generate` panics if it cannot write, so let it write to memory.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "roo", &mut script);
     let script = String::from_utf8_lossy(&script);
-    Output::new(json).result(script.trim_end(), &json!({ "script": script }))
+    out.result(script.trim_end(), &json!({ "script": script }))
 }
 
 fn write_manual(dir: &Path) -> Result<()> {

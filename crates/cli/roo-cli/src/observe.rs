@@ -79,24 +79,28 @@ pub(crate) struct ObserveArguments {
 pub(crate) fn run(
     mut arguments: ObserveArguments,
     global: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     // If this fails, the server tries again and logs the warning.
     let _ = server::configure_allocator();
     let connect = std::mem::take(&mut arguments.connect).merge(global);
-    let file = ensure_config_file(&arguments, connect, json)?;
+    let file = ensure_config_file(&arguments, connect, out)?;
     let port = arguments
         .client_port
         .map(|port| format!("clientPort={port}"));
     let define = port.into_iter().chain(arguments.define);
-    server::run(&ServerArguments::for_file(&file, define.collect(), json))
+    server::run(&ServerArguments::for_file(
+        &file,
+        define.collect(),
+        out.is_json(),
+    ))
 }
 
 /// Returns the observer's configuration file, and writes it at the first start.
 fn ensure_config_file(
     arguments: &ObserveArguments,
     connect: ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<PathBuf, Failure> {
     let mut connect = with_ensemble_address(arguments.ensemble.as_deref(), connect)?;
     let dir =
@@ -121,7 +125,7 @@ fn ensure_config_file(
                 file.display()
             );
             let object = json!({ "id": id, "configuration": file.display().to_string() });
-            Output::new(json).result(text, &object)?;
+            out.result(text, &object)?;
         }
         Some(observer) => {
             if let Some(id) = arguments.id.filter(|id| *id != observer.id.0) {

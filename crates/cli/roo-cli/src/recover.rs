@@ -54,7 +54,7 @@ pub(crate) struct RecoverArguments {
 }
 
 /// Runs the command.
-pub(crate) fn run(arguments: RecoverArguments, json: bool) -> Result<(), Failure> {
+pub(crate) fn run(arguments: RecoverArguments, out: &mut Output) -> Result<(), Failure> {
     let is_config_named = arguments.config.is_named();
     let config = read_config(arguments.config);
     let config =
@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: RecoverArguments, json: bool) -> Result<(), Failure
     let is_running = is_running(&config.data_dir).map_err(start_failure)?;
     become_server_user(&config.data_dir)?;
     let dialogue = Dialogue {
-        json,
+        json: out.is_json(),
         is_accepted: arguments.accept_data_loss,
     };
     match (is_running, arguments.rejoin) {

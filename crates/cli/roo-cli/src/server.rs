@@ -231,13 +231,13 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
         for warning in &settings.warnings {
             terminal::print_stderr(format_args!("warning: {warning}"));
         }
-        return check(config, arguments.json);
+        return check(config, &mut Output::new(arguments.json));
     }
     if let Some(count) = arguments.purge {
         return purge(&config, count as usize);
     }
     if arguments.is_probe() {
-        return status::run(&config, arguments.status, arguments.json);
+        return status::run(&config, arguments.status, &mut Output::new(arguments.json));
     }
     let events = Arc::default();
     let log_level = logging::start(config.log_format, &config.log_level, Arc::clone(&events));
@@ -253,7 +253,7 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
 }
 
 /// Checks the data of a server with this configuration.
-fn check(config: ServerConfig, json: bool) -> Result<(), Failure> {
+fn check(config: ServerConfig, out: &mut Output) -> Result<(), Failure> {
     let dir = config.data_dir.display().to_string();
     let CheckedData {
         nodes,
@@ -270,7 +270,7 @@ fn check(config: ServerConfig, json: bool) -> Result<(), Failure> {
     };
     let zxid = last.to_string();
     let object = json!({ "data_dir": dir, "nodes": nodes, "sessions": sessions, "zxid": zxid });
-    Output::new(json).result(format!("the configuration is valid\n{text}"), &object)
+    out.result(format!("the configuration is valid\n{text}"), &object)
 }
 
 /// Deletes old files. This takes no lock, because the server may be running.

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_ops::setup::{self, HostArguments, InitArguments, JoinArguments};
 use roo_os::process::own_program;
+use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_store::disk::OsDisk;
 use roo_store::file_name::list_logs;
@@ -22,13 +23,13 @@ use crate::server::{self, ServerArguments};
 const SERVICE: &str = "rookeeper";
 const DROP_IN: &str = "/etc/systemd/system/rookeeper.service.d/ensemble.conf";
 
-pub(crate) fn init(arguments: InitArguments, json: bool) -> Result<()> {
+pub(crate) fn init(arguments: InitArguments, out: &mut Output) -> Result<()> {
     prepare_process(&arguments.host)?;
     setup::init(&arguments.host)?;
-    start(&arguments.host, arguments.token_file, json)
+    start(&arguments.host, arguments.token_file, out)
 }
 
-pub(crate) fn join(arguments: &JoinArguments, json: bool) -> Result<()> {
+pub(crate) fn join(arguments: &JoinArguments, out: &mut Output) -> Result<()> {
     prepare_process(&arguments.host)?;
     setup::join(arguments)?;
     if arguments.token.is_some() && !arguments.host.service {
@@ -38,10 +39,10 @@ pub(crate) fn join(arguments: &JoinArguments, json: bool) -> Result<()> {
             .arg0("roo")
             .args(["join", "--dir"])
             .arg(arguments.host.dir().0)
-            .args(json.then_some("--json"));
+            .args(out.is_json().then_some("--json"));
         return Err(again.exec()).context("cannot start the server");
     }
-    start(&arguments.host, None, json)
+    start(&arguments.host, None, out)
 }
 
 fn prepare_process(host: &HostArguments) -> Result<()> {
@@ -79,17 +80,18 @@ fn is_packaged_server_unused() -> bool {
     })
 }
 
-fn start(host: &HostArguments, token_file: Option<PathBuf>, json: bool) -> Result<()> {
+fn start(host: &HostArguments, token_file: Option<PathBuf>, out: &mut Output) -> Result<()> {
     let dir = host.dir();
     if host.service {
         start_service(&dir)?;
-        return Ok(setup::finish(&dir, token_file.as_deref(), json)?);
+        return Ok(setup::finish(&dir, token_file.as_deref(), out)?);
     }
-    let arguments = ServerArguments::for_file(&dir.path(CONFIG), Vec::new(), json);
+    let arguments = ServerArguments::for_file(&dir.path(CONFIG), Vec::new(), out.is_json());
+    let mut out = Output::new(out.is_json());
     thread::Builder::new()
         .name("roo-setup".into())
         .spawn(move || {
-            if let Err(failure) = setup::finish(&dir, token_file.as_deref(), json) {
+            if let Err(failure) = setup::finish(&dir, token_file.as_deref(), &mut out) {
                 terminal::print_stderr(format_args!("roo: {failure}"));
             }
         })?;

@@ -107,19 +107,21 @@ struct KillArguments {
 pub fn clients(
     arguments: ClientArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     match arguments.command {
-        ClientCommand::List(list) => {
-            connect::block_on(list_clients(list.connect.merge(global_options), list.json))
-        }
-        ClientCommand::Limits(list) => {
-            connect::block_on(limits::show(list.connect.merge(global_options), list.json))
-        }
+        ClientCommand::List(list) => connect::block_on(list_clients(
+            list.connect.merge(global_options),
+            &mut Output::new(list.json),
+        )),
+        ClientCommand::Limits(list) => connect::block_on(limits::show(
+            list.connect.merge(global_options),
+            &mut Output::new(list.json),
+        )),
         ClientCommand::Kill(kill) => connect::block_on(kill_clients(
             kill.connect.merge(global_options),
             kill.targets,
-            json,
+            out,
         )),
     }
 }
@@ -128,16 +130,17 @@ pub fn clients(
 pub fn sessions(
     arguments: SessionArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     match arguments.command {
-        SessionCommand::List(list) => {
-            connect::block_on(list_sessions(list.connect.merge(global_options), list.json))
-        }
+        SessionCommand::List(list) => connect::block_on(list_sessions(
+            list.connect.merge(global_options),
+            &mut Output::new(list.json),
+        )),
         SessionCommand::Kill(kill) => connect::block_on(kill_sessions(
             kill.connect.merge(global_options),
             kill.targets,
-            json,
+            out,
         )),
     }
 }
@@ -190,7 +193,7 @@ async fn all_clients(
     Ok((others.collect(), refused))
 }
 
-async fn list_clients(connect: ConnectArguments, json: bool) -> Result<(), Failure> {
+async fn list_clients(connect: ConnectArguments, out: &mut Output) -> Result<(), Failure> {
     let servers = EnsembleLinks::open(&connect).await?;
     let (mut clients, refused) = all_clients(&servers).await?;
     clients.sort_by_key(|entry| entry.client.address);
@@ -208,7 +211,7 @@ async fn list_clients(connect: ConnectArguments, json: bool) -> Result<(), Failu
         "watches",
         "user",
     ];
-    Output::new(json).table(headers, clients.iter().map(row), &clients)?;
+    out.table(headers, clients.iter().map(row), &clients)?;
     servers.close(refused).await
 }
 
@@ -236,7 +239,7 @@ fn row(entry: &ClientRow<'_>) -> [String; 11] {
 async fn kill_clients(
     connect: ConnectArguments,
     targets: Vec<String>,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let servers = EnsembleLinks::open(&connect).await?;
     let mut refused = Vec::new();
@@ -265,7 +268,7 @@ async fn kill_clients(
             1 => format!("{target}: closed"),
             _ => format!("{target}: closed {killed} connections"),
         };
-        Output::new(json).result(text, &json!({ "target": target, "closed": killed }))?;
+        out.result(text, &json!({ "target": target, "closed": killed }))?;
     }
     servers.close(refused).await
 }
@@ -279,7 +282,7 @@ struct SessionRow {
     address: Option<String>,
 }
 
-async fn list_sessions(connect: ConnectArguments, json: bool) -> Result<(), Failure> {
+async fn list_sessions(connect: ConnectArguments, out: &mut Output) -> Result<(), Failure> {
     let servers = EnsembleLinks::open(&connect).await?;
     let Some(first) = servers.links.first() else {
         return Err(Failure::new(Exit::NoConnection, "no server answers"));
@@ -319,14 +322,14 @@ async fn list_sessions(connect: ConnectArguments, json: bool) -> Result<(), Fail
         ]
     });
     let headers = ["session", "timeout", "ephemerals", "server", "client"];
-    Output::new(json).table(headers, rows, &sessions)?;
+    out.table(headers, rows, &sessions)?;
     servers.close(refused).await
 }
 
 async fn kill_sessions(
     connect: ConnectArguments,
     targets: Vec<String>,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let client = connect.connect().await?;
     let address = client.server().map(|address| address.to_string());
@@ -337,7 +340,7 @@ async fn kill_sessions(
         let _: Value = link
             .send_command("session_kill", &[("session", target)])
             .await?;
-        Output::new(json).result(format_args!("{target}: ended"), &json!({ "ended": target }))?;
+        out.result(format_args!("{target}: ended"), &json!({ "ended": target }))?;
     }
     link.close().await;
     Ok(())

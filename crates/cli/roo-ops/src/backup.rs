@@ -140,16 +140,16 @@ struct DiffArguments {
 pub fn run(
     arguments: BackupArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let result = match arguments.command {
-        Command::Save(arguments) => arguments.run(global_options, json),
-        Command::Check { source } => check(&source, json).map_err(classify_check_error),
+        Command::Save(arguments) => arguments.run(global_options, out),
+        Command::Check { source } => check(&source, out).map_err(classify_check_error),
         Command::Show { source, path, when } => {
             let replay = source.read(when.moment())?;
             match path {
-                None => show(&replay, json),
-                Some(path) => show_node(&replay, &path, json),
+                None => show(&replay, out),
+                Some(path) => show_node(&replay, &path, out),
             }
         }
         Command::Diff(arguments) => diff(*arguments, global_options),
@@ -159,7 +159,7 @@ pub fn run(
             target,
             when,
             overwrite,
-        } => export(source.read(when.moment())?, &path, &target, overwrite, json),
+        } => export(source.read(when.moment())?, &path, &target, overwrite, out),
     };
     Ok(result?)
 }
@@ -186,8 +186,7 @@ fn classify_check_error(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-fn check(source: &BackupSource, json: bool) -> Result<()> {
-    let out = &mut Output::new(json);
+fn check(source: &BackupSource, out: &mut Output) -> Result<()> {
     if let Some(backup) = source.open_continuous()? {
         return check_continuous(source, &backup, out);
     }
@@ -198,7 +197,7 @@ fn check(source: &BackupSource, json: bool) -> Result<()> {
         return Ok(());
     }
     let (disk, (snapshots, logs)) = (source.keys.disk()?, source.dirs());
-    files::check_all(&snapshots, &logs, &disk, json)?;
+    files::check_all(&snapshots, &logs, &disk, out)?;
     let history = source.history(&disk);
     let start = history.start()?;
     let replay = history.state_from(start.map_or(END, |start| start.zxid), END)?;
@@ -273,7 +272,7 @@ fn subtree_size(state: &State, root: NodeId) -> (usize, u64) {
     })
 }
 
-fn show(replay: &Replay, as_json: bool) -> Result<()> {
+fn show(replay: &Replay, out: &mut Output) -> Result<()> {
     let state = &replay.state;
     let children = state.tree.child_ids(state.root());
     let mut top_level: Vec<(NodeId, usize, u64)> = children
@@ -283,7 +282,7 @@ fn show(replay: &Replay, as_json: bool) -> Result<()> {
         })
         .collect();
     top_level.sort_by_key(|(node, nodes, _)| (Reverse(*nodes), state.tree.path_of(*node)));
-    if as_json {
+    if out.is_json() {
         let top_level = top_level.iter().map(|(node, nodes, bytes)| {
             json!({ "path": state.tree.path_of(*node), "nodes": nodes, "bytes": bytes })
         });
@@ -315,14 +314,14 @@ fn show(replay: &Replay, as_json: bool) -> Result<()> {
     Ok(())
 }
 
-fn show_node(replay: &Replay, path: &str, as_json: bool) -> Result<()> {
+fn show_node(replay: &Replay, path: &str, out: &mut Output) -> Result<()> {
     check_path(path)?;
     let state = &replay.state;
     let node = find(replay, path)?;
     let (stat, found) = (state.tree.persisted(node), node_entry(state, node));
     let mut names: Vec<&str> = state.tree.children(node).collect();
     names.sort_unstable();
-    if as_json {
+    if out.is_json() {
         let object = json!({
             "path": path, "kind": kind_text(&found), "data": as_json::data(found.data),
             "acl": as_json::acl(found.acl), "stat": as_json::stat(&stat), "children": names,
@@ -408,7 +407,13 @@ fn diff_summary(differences: &[Difference<'_>]) -> String {
     )
 }
 
-fn export(replay: Replay, path: &str, target: &str, overwrite: bool, json: bool) -> Result<()> {
+fn export(
+    replay: Replay,
+    path: &str,
+    target: &str,
+    overwrite: bool,
+    out: &mut Output,
+) -> Result<()> {
     check_path(path)?;
     replay.require_matching_digests()?;
     find(&replay, path)?;
@@ -427,7 +432,7 @@ fn export(replay: Replay, path: &str, target: &str, overwrite: bool, json: bool)
         }
     }
     sink.finish()?;
-    if json && target != "-" {
+    if out.is_json() && target != "-" {
         let object = json!({ "path": path, "target": target, "nodes": paths.len() });
         return Ok(terminal::print_json(&object)?);
     }

@@ -116,8 +116,8 @@ struct CheckArguments {
 }
 
 /// Runs a subcommand.
-pub fn run(arguments: &CertArguments, json: bool) -> Result<(), Failure> {
-    let (dir, out) = (&arguments.dir, &mut Output::new(json));
+pub fn run(arguments: &CertArguments, out: &mut Output) -> Result<(), Failure> {
+    let dir = &arguments.dir;
     let valid = |days| Validity::days(now(), days);
     match &arguments.command {
         Command::Ca { name, days } => create_authority(dir, name, valid(*days), out)?,
@@ -133,7 +133,7 @@ pub fn run(arguments: &CertArguments, json: bool) -> Result<(), Failure> {
                 show(file, out)?;
             }
         }
-        Command::Check(arguments) => check(dir, arguments, json)?,
+        Command::Check(arguments) => check(dir, arguments, out)?,
     }
     Ok(())
 }
@@ -286,7 +286,7 @@ fn show(file: &Path, out: &mut Output) -> Result<()> {
     Ok(())
 }
 
-fn check(dir: &Path, arguments: &CheckArguments, json: bool) -> Result<()> {
+fn check(dir: &Path, arguments: &CheckArguments, out: &mut Output) -> Result<()> {
     let store = |path: PathBuf, password: Option<PathBuf>| StoreSettings {
         password: password.map_or(PasswordSource::None, PasswordSource::File),
         ..StoreSettings::at(path)
@@ -315,7 +315,7 @@ fn check(dir: &Path, arguments: &CheckArguments, json: bool) -> Result<()> {
     for warning in &verdict.warnings {
         terminal::print_stderr(format!("roo: {warning}"));
     }
-    if json {
+    if out.is_json() {
         terminal::print_json(&json!({
             "file": absolute(&arguments.file), "subject": verdict.subject,
             "accepted": verdict.refusal.is_none(),

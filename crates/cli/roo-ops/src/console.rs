@@ -57,7 +57,7 @@ struct Proxy {
 pub fn run(
     arguments: ConsoleArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let connect = arguments.connect.merge(global_options);
     connect::block_on(async {
@@ -76,7 +76,7 @@ pub fn run(
         // Report a refusal here, and not in the browser.
         proxy.close(&proxy.open().await?).await;
         let url = format!("http://127.0.0.1:{port}/console/~{}/", proxy.key);
-        Output::new(json).result(
+        out.result(
             format_args!("Open {url}\nStop with ctrl-C."),
             &json!({ "url": url }),
         )?;

@@ -138,29 +138,29 @@ struct Directories {
 }
 
 /// `roo encryption`.
-pub fn run(arguments: &EncryptionArguments, json: bool) -> Result<(), Failure> {
+pub fn run(arguments: &EncryptionArguments, out: &mut Output) -> Result<(), Failure> {
     match &arguments.command {
         Command::Key => {
             let key = generate().context("cannot get random numbers")?;
-            Output::new(json).result(&key, &json!({ "key": key.to_string() }))?;
+            out.result(&key, &json!({ "key": key.to_string() }))?;
         }
-        Command::Files { dirs } => show(dirs, json)?,
+        Command::Files { dirs } => show(dirs, out)?,
         Command::Rewrite {
             dirs,
             keys,
             decrypt,
-        } => rewrite_files(dirs, keys, *decrypt, json)?,
+        } => rewrite_files(dirs, keys, *decrypt, out)?,
     }
     Ok(())
 }
 
-fn show(dirs: &Directories, as_json: bool) -> Result<()> {
+fn show(dirs: &Directories, out: &mut Output) -> Result<()> {
     let dirs = std::iter::once(&dirs.dir).chain(&dirs.logs);
     let dirs: Vec<PathBuf> = dirs.map(|dir| files_dir(dir)).collect();
     let mut text = String::new();
     for file in stored_files(&OsDisk, &dirs).map_err(Error::msg)? {
         let key = file.key.map(|key| key.to_string());
-        let line = if as_json {
+        let line = if out.is_json() {
             terminal::escape_json(&json!({ "file": file.path, "key": key }).to_string()).to_string()
         } else {
             let key = key.unwrap_or_else(|| "not encrypted".into());
@@ -177,7 +177,7 @@ fn rewrite_files(
     dirs: &Directories,
     arguments: &KeyArguments,
     decrypt: bool,
-    json: bool,
+    out: &mut Output,
 ) -> Result<()> {
     let keys = arguments.keys()?;
     ensure!(
@@ -199,7 +199,7 @@ fn rewrite_files(
     let dir = DataDir::open(disk.as_ref(), &dirs.dir, logs, false).map_err(Error::msg)?;
     let rewritten = rewrite(disk.as_ref(), &dir).map_err(Error::msg)?;
     let text = format!("{} rewritten", roo_units::count(rewritten.len(), "file"));
-    Output::new(json).result(text, &json!({ "rewritten": rewritten.len() }))?;
+    out.result(text, &json!({ "rewritten": rewritten.len() }))?;
     Ok(())
 }
 

@@ -102,7 +102,7 @@ const START_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub fn run(
     arguments: EnsembleArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let dir = arguments.dir.as_deref();
     let folder = EnsembleDir::new(dir.unwrap_or(Path::new("ensemble")))?;
@@ -129,26 +129,26 @@ pub fn run(
             tls,
             options,
             ..
-        } => up::run(&folder, servers, tls, &options, json)?,
+        } => up::run(&folder, servers, tls, &options, out)?,
         Command::Status(status) => report::run(dir, *status, global_options)?,
-        Command::Secret => print_secret(json)?,
-        Command::Stop => stop(&folder, json)?,
-        Command::Kill { id } => kill(&folder, id, json)?,
-        Command::Start { id } => start(&folder, id, json)?,
+        Command::Secret => print_secret(out)?,
+        Command::Stop => stop(&folder, out)?,
+        Command::Kill { id } => kill(&folder, id, out)?,
+        Command::Start { id } => start(&folder, id, out)?,
     }
     Ok(())
 }
 
-fn print_secret(json: bool) -> Result<()> {
+fn print_secret(out: &mut Output) -> Result<()> {
     let secret = Secret::generate().context("cannot get random numbers")?;
     let secret = secret.trim_end();
-    Output::new(json).result(secret, &json!({ "secret": secret }))?;
+    out.result(secret, &json!({ "secret": secret }))?;
     Ok(())
 }
 
-fn stop(folder: &EnsembleDir, json: bool) -> Result<()> {
+fn stop(folder: &EnsembleDir, out: &mut Output) -> Result<()> {
     let state = folder.load()?;
-    let mut out = Output::new(json);
+
     if let Some(runner) = state.runner.filter(|runner| state_file::is_runner(*runner)) {
         state_file::signal(runner.pid, Signal::TERM)?;
         wait_until("the servers did not stop in time", || {
@@ -178,7 +178,7 @@ fn stop(folder: &EnsembleDir, json: bool) -> Result<()> {
     Ok(())
 }
 
-fn kill(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
+fn kill(folder: &EnsembleDir, id: u16, out: &mut Output) -> Result<()> {
     let state = folder.load()?;
     let server = state.server(id)?;
     let Some(process) = server.process.filter(|_| folder.is_running(server)) else {
@@ -189,12 +189,12 @@ fn kill(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
         !folder.is_running(server)
     })?;
     let text = format!("server {id} killed; restart it with roo ensemble start {id}");
-    Output::new(json).result(text, &json!({ "server": id, "state": "killed" }))?;
+    out.result(text, &json!({ "server": id, "state": "killed" }))?;
     Ok(())
 }
 
 /// Asks `roo ensemble up` to start the server, so that its log appears there with the others.
-fn start(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
+fn start(folder: &EnsembleDir, id: u16, out: &mut Output) -> Result<()> {
     let state = folder.load()?;
     ensure!(
         !folder.is_running(state.server(id)?),
@@ -218,7 +218,7 @@ fn start(folder: &EnsembleDir, id: u16, json: bool) -> Result<()> {
         },
     )?;
     let object = json!({ "server": id, "state": "started" });
-    Output::new(json).result(format_args!("server {id} started"), &object)?;
+    out.result(format_args!("server {id} started"), &object)?;
     Ok(())
 }
 

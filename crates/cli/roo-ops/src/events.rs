@@ -5,6 +5,7 @@ use roo_backup::moment::Moment;
 use roo_proto::ids::SessionId;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure};
+use roo_shell::output::Output;
 use roo_shell::terminal::{self, escape, utc};
 use roo_status::events::{Filter, Timeline};
 use roo_status::hexadecimal;
@@ -62,7 +63,7 @@ fn parse_time(text: &str) -> Result<i64, &'static str> {
 pub fn run(
     arguments: EventsArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let filter = serde_json::json!(Filter {
         since: Some(arguments.since),
@@ -76,7 +77,7 @@ pub fn run(
         "events",
         &[("filter", &filter)],
     ))?;
-    if json {
+    if out.is_json() {
         terminal::print_json(&timeline)?;
     } else {
         print(&timeline)?;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use roo_shell::failure::{Failure, exit_if_problems};
+use roo_shell::output::Output;
 use roo_shell::terminal::{Stdout, escape, escape_json};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
@@ -149,10 +150,10 @@ pub(crate) fn check_all(
     snapshots: &Path,
     logs: &Path,
     disk: &Arc<dyn Disk>,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
-    with_output(|out| {
-        let mut report = Report::new(out, json, Arc::clone(disk));
+    with_output(|stream| {
+        let mut report = Report::new(stream, out.is_json(), Arc::clone(disk));
         snapshot::check(snapshots, &mut report)?;
         if !list_logs(disk.as_ref(), logs)?.is_empty() {
             log::check_without_digests(logs, &mut report)?;

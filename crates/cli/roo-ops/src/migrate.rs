@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::Failure;
+use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_status::health::{EnsembleHealth, Finding, ServerReport, Severity};
 use roo_status::status::Product;
@@ -126,11 +127,11 @@ Examples:
 pub fn run(
     arguments: MigrateArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     match arguments.command {
         Command::Check { files, connect } => {
-            connect::block_on(check(files, json, connect.merge(global_options)))
+            connect::block_on(check(files, out, connect.merge(global_options)))
         }
         Command::Plan {
             files,
@@ -141,19 +142,23 @@ pub fn run(
             files,
             platform,
             service,
-            json,
+            out,
             connect.merge(global_options),
         )),
         Command::Verify { wait, connect } => {
-            connect::block_on(verify(wait, json, connect.merge(global_options)))
+            connect::block_on(verify(wait, out, connect.merge(global_options)))
         }
         Command::Copy { copy, connect } => {
-            connect::block_on(copy::run(copy, connect.merge(global_options), json))
+            connect::block_on(copy::run(copy, connect.merge(global_options), out))
         }
     }
 }
 
-async fn check(files: OldFiles, is_json: bool, connect: ConnectArguments) -> Result<(), Failure> {
+async fn check(
+    files: OldFiles,
+    out: &mut Output,
+    connect: ConnectArguments,
+) -> Result<(), Failure> {
     let old_config = files.read()?;
     let connect = old_config.with_default_servers(connect)?;
     let status = survey::query_ensemble(&connect).await?;
@@ -169,14 +174,14 @@ async fn check(files: OldFiles, is_json: bool, connect: ConnectArguments) -> Res
     } else {
         "Go: the servers can be replaced one by one. `roo migrate plan` prints the steps."
     };
-    Report::new(status, findings, "No-go", success_text.to_owned()).print(is_json)
+    Report::new(status, findings, "No-go", success_text.to_owned()).print(out)
 }
 
 async fn print_plan(
     files: OldFiles,
     platform: Platform,
     service: String,
-    is_json: bool,
+    out: &mut Output,
     connect: ConnectArguments,
 ) -> Result<(), Failure> {
     let old_config = files.read()?;
@@ -185,7 +190,7 @@ async fn print_plan(
     let stats = ServerStats::fetch_all(&FourLetterClient::new(&connect)?, &status.servers).await;
     let file = files.conf.as_deref();
     let plan = plan::Plan::new(&status, &stats, old_config.config.as_ref(), file)?;
-    if is_json {
+    if out.is_json() {
         return terminal::print_json(&plan.to_json(platform, &service));
     }
     terminal::print_text(&plan.text(platform, &service))
@@ -193,7 +198,7 @@ async fn print_plan(
 
 async fn verify(
     wait: Option<Duration>,
-    is_json: bool,
+    out: &mut Output,
     connect: ConnectArguments,
 ) -> Result<(), Failure> {
     let began = Instant::now();
@@ -202,7 +207,7 @@ async fn verify(
         let report = compare_servers(&connect).await?;
         let blocker = report.first_blocker();
         if blocker.is_none() || began.elapsed() >= wait.unwrap_or_default() {
-            return report.print(is_json);
+            return report.print(out);
         }
         if last_reported.as_deref() != blocker {
             last_reported = blocker.map(str::to_owned);
@@ -294,8 +299,8 @@ impl Report {
         Some(&error.problem)
     }
 
-    fn print(&self, is_json: bool) -> Result<(), Failure> {
-        if is_json {
+    fn print(&self, out: &mut Output) -> Result<(), Failure> {
+        if out.is_json() {
             let object = serde_json::json!({
                 "go": self.can_proceed(),
                 "summary": self.summary,

@@ -44,7 +44,7 @@ pub struct PingArguments {
 pub fn run(
     arguments: PingArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let (requires_ready, timeout) = (arguments.ready, arguments.timeout);
     let connect = arguments.connect.merge(global_options);
@@ -55,7 +55,7 @@ pub fn run(
             match four_letter.ask(&address, "srvr").await {
                 Err(error)
                     if arguments.accept_refusal && error.kind == ProbeErrorKind::Rejected => {}
-                answer => report(&address, answer, requires_ready, json)?,
+                answer => report(&address, answer, requires_ready, out)?,
             }
         }
         Ok(())
@@ -66,7 +66,7 @@ fn report(
     address: &str,
     answer: Result<String, ProbeError>,
     requires_ready: bool,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let status = answer.and_then(|answer| parse_srvr(&answer));
     let status =
@@ -85,5 +85,5 @@ fn report(
     };
     let role = status.role.to_string();
     let object = json!({ "address": address, "ready": is_serving, "role": role });
-    Output::new(json).result(format_args!("{address}: {state} ({role})"), &object)
+    out.result(format_args!("{address}: {state} ({role})"), &object)
 }

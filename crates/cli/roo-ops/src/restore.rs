@@ -15,6 +15,7 @@ use clap::{ArgGroup, Args};
 use roo_shell::connect::ConnectArguments;
 use roo_shell::errors::check_path;
 use roo_shell::failure::Failure;
+use roo_shell::output::Output;
 
 use crate::backup::nodes::BackupTree;
 use crate::backup_source::{BackupSource, MomentArguments};
@@ -57,14 +58,14 @@ pub struct RestoreArguments {
 pub fn run(
     arguments: RestoreArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let path = arguments.path.as_deref().unwrap_or("/");
     check_path(path)?;
     let connect = arguments.connect.merge(global_options);
     let bootstrap = &arguments.bootstrap;
     if let Some(data_dir) = bootstrap.data_dir() {
-        return bootstrap.run(data_dir, &arguments.source, &arguments.when, &connect, json);
+        return bootstrap.run(data_dir, &arguments.source, &arguments.when, &connect, out);
     }
     let replay = arguments.source.read(arguments.when.moment())?;
     replay
@@ -76,9 +77,9 @@ pub fn run(
             return Err(Failure::usage(text));
         }
         let disk = arguments.source.keys.disk()?;
-        new_ensemble::prepare(replay, target, &arguments.ids, &disk, json)?;
+        new_ensemble::prepare(replay, target, &arguments.ids, &disk, out)?;
         return Ok(());
     }
     let backup = BackupTree(replay.state);
-    subtree::restore(&backup, path, &arguments.subtree, &connect, json)
+    subtree::restore(&backup, path, &arguments.subtree, &connect, out)
 }

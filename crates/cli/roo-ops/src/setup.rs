@@ -117,10 +117,10 @@ impl Pending {
         &self,
         connect: &ConnectArguments,
         token_file: Option<&Path>,
-        json: bool,
+        out: &mut Output,
     ) -> Result<(), Failure> {
         let Some(add) = &self.add else {
-            return tokens::create(connect, &tokens::CreateOptions::first(token_file), json).await;
+            return tokens::create(connect, &tokens::CreateOptions::first(token_file), out).await;
         };
         let (servers, _) = members::change(self.remove, Some(add), connect).await?;
         let (id, count) = (
@@ -132,7 +132,7 @@ impl Pending {
         } else {
             ""
         };
-        Output::new(json).result(
+        out.result(
             format_args!("Joined as server {id}. The ensemble has {count} servers.{advice}"),
             &json!({ "id": id, "servers": Vec::from_iter(servers.lines()) }),
         )
@@ -274,11 +274,11 @@ pub fn join(arguments: &JoinArguments) -> Result<()> {
 
 /// Waits until the host's server has caught up. Then gives it its vote or, on the first host, prints
 /// a token. Keeps trying, because a server that may already vote must not stop.
-pub fn finish(dir: &HostDir, token_file: Option<&Path>, json: bool) -> Result<(), Failure> {
+pub fn finish(dir: &HostDir, token_file: Option<&Path>, out: &mut Output) -> Result<(), Failure> {
     let pending = Pending::read(dir);
     let connect = ConnectArguments::for_operator(dir);
     let words = FourLetterClient::new(&connect)?;
-    let attempt = async || {
+    let mut attempt = async || {
         let ensemble = await_service(&words, &connect.servers()).await;
         let (has, name) = (
             |id| ensemble.members.contains_key(&ServerId(id)),
@@ -304,7 +304,7 @@ pub fn finish(dir: &HostDir, token_file: Option<&Path>, json: bool) -> Result<()
             }
             Some(pending) => pending,
         };
-        pending.complete(&connect, token_file, json).await?;
+        pending.complete(&connect, token_file, out).await?;
         Ok::<_, Failure>(
             fs::remove_file(dir.path(PENDING_FILE))
                 .map_err(|error| format!("cannot record that the setup is complete: {error}")),

@@ -36,7 +36,7 @@ pub struct UndoArguments {
 pub fn run(
     arguments: UndoArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     if !roo_proto::path::is_valid(&arguments.path) {
         return Err(Failure::usage(format!(
@@ -48,19 +48,19 @@ pub fn run(
     let ask = |arguments: &[(&str, &str)]| {
         connect::block_on(ServerLink::ask_any::<Undo>(&connect, "undo", arguments))
     };
-    let (plan, mut output) = (ask(&[("path", &arguments.path)])?, Output::new(json));
-    if !json {
+    let plan = ask(&[("path", &arguments.path)])?;
+    if !out.is_json() {
         terminal::print_text(&describe(&plan))?;
     }
     if plan.nodes == 0 {
-        return output.result("There is nothing to restore.", &plan);
+        return out.result("There is nothing to restore.", &plan);
     }
-    if !arguments.yes && (json || !terminal::confirm()?) {
-        output.result("Nothing was changed. To restore them, add --yes.", &plan)?;
+    if !arguments.yes && (out.is_json() || !terminal::confirm()?) {
+        out.result("Nothing was changed. To restore them, add --yes.", &plan)?;
         return exit_if_problems(true);
     }
     let done = ask(&[("path", &plan.path), ("zxid", &plan.zxid)])?;
-    output.result(format!("Restored {}.", count(done.nodes, "node")), &done)
+    out.result(format!("Restored {}.", count(done.nodes, "node")), &done)
 }
 
 fn describe(plan: &Undo) -> String {

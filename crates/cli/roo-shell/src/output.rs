@@ -47,6 +47,11 @@ impl Output {
         }
     }
 
+    /// Whether results are JSON.
+    pub const fn is_json(&self) -> bool {
+        self.json
+    }
+
     /// Writes one result as a line of text or of JSON.
     pub fn result(&mut self, text: impl Display, json: &impl Serialize) -> Result<()> {
         if self.json {

@@ -21,7 +21,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the server's mode, such as `leader`. Fails if the server doesn't answer or, with
 /// `require_serving`, if it isn't serving clients.
-pub(super) fn run(config: &ServerConfig, require_serving: bool, json: bool) -> Result<(), Failure> {
+pub(super) fn run(
+    config: &ServerConfig,
+    require_serving: bool,
+    out: &mut Output,
+) -> Result<(), Failure> {
     let secure = config.client_tls.secure_address;
     let (address, is_secure) = match (config.client_address, secure) {
         (Some(address), _) => (address, false),
@@ -30,7 +34,7 @@ pub(super) fn run(config: &ServerConfig, require_serving: bool, json: bool) -> R
         (None, None)
             if !require_serving && is_in_use(&OsDisk, &config.data_dir).unwrap_or(false) =>
         {
-            return Output::new(json).result(
+            return out.result(
                 "The server is running, and has no client port yet.",
                 &json!({ "address": null, "tls": false, "mode": null }),
             );
@@ -49,16 +53,16 @@ pub(super) fn run(config: &ServerConfig, require_serving: bool, json: bool) -> R
             _ => FourLetterClient::plain(),
         };
         let client = client.with_timeout(TIMEOUT);
-        if !json {
+        if !out.is_json() {
             terminal::print(format_args!(
                 "Client port found: {}. Client address: {}. Client SSL: {is_secure}.",
                 address.port(),
                 address.ip()
             ))?;
         }
-        let print = |text: &str, mode: Option<&str>| {
+        let mut print = |text: &str, mode: Option<&str>| {
             let object = json!({ "address": address, "tls": is_secure, "mode": mode });
-            Output::new(json).result(text, &object)
+            out.result(text, &object)
         };
         let answer = client.ask(&address.to_string(), "srvr").await;
         let answer = answer.map_err(|error| adapt_tls_advice(&error.message));

@@ -18,7 +18,7 @@ struct TenantRow<'a> {
     tenant: Tenant,
 }
 
-pub(super) async fn show(connect: ConnectArguments, json: bool) -> Result<(), Failure> {
+pub(super) async fn show(connect: ConnectArguments, out: &mut Output) -> Result<(), Failure> {
     let servers = EnsembleLinks::open(&connect).await?;
     let requests = servers
         .links
@@ -42,7 +42,7 @@ pub(super) async fn show(connect: ConnectArguments, json: bool) -> Result<(), Fa
         "refused",
         "clients",
     ];
-    Output::new(json).table(headers, all.iter().map(row), &all)?;
+    out.table(headers, all.iter().map(row), &all)?;
     servers.close(refused).await
 }
 

@@ -59,7 +59,7 @@ struct SavedSnapshot {
 
 impl SaveArguments {
     /// Saves a snapshot.
-    pub(super) fn run(&self, global_options: &ConnectArguments, json: bool) -> Result<()> {
+    pub(super) fn run(&self, global_options: &ConnectArguments, out: &mut Output) -> Result<()> {
         let connect = self.connect.clone().merge(global_options);
         let name = self.target.to_string_lossy();
         let saved = if name.contains("://") {
@@ -75,7 +75,7 @@ impl SaveArguments {
         };
         let (server, summary) = (&saved.server, summary(&saved.replay));
         let object = serde_json::json!({ "server": server, "saved": summary_json(&saved.replay) });
-        Output::new(json).result(format_args!("saved from {server}: {summary}"), &object)?;
+        out.result(format_args!("saved from {server}: {summary}"), &object)?;
         Ok(())
     }
 

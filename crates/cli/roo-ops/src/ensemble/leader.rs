@@ -55,7 +55,7 @@ enum Command {
 pub fn run(
     arguments: LeaderArguments,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let Command::Transfer { id, connect } = arguments.command;
     let connect = connect.merge(global_options);
@@ -64,7 +64,7 @@ pub fn run(
         Some(ms) => format!("server {name} is now the leader, after {ms} ms"),
         None => format!("server {name} is already the leader"),
     };
-    Output::new(json).result(text, &json!({ "leader": name, "duration_ms": ms }))
+    out.result(text, &json!({ "leader": name, "duration_ms": ms }))
 }
 
 /// Returns the name of the leader, and how many milliseconds the transfer took if one was needed.

@@ -97,7 +97,7 @@ pub fn augment(member: clap::Command) -> clap::Command {
 pub fn run(
     member: &ArgMatches,
     global_options: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     let command = Command::from_arg_matches(member);
     let (remove, add, options) = match command.map_err(|error| Failure::usage(error.to_string()))? {
@@ -119,7 +119,7 @@ pub fn run(
         );
     }
     let lines: Vec<&str> = servers.lines().collect();
-    Output::new(json || options.json).result(text, &json!({ "servers": lines }))
+    Output::new(out.is_json() || options.json).result(text, &json!({ "servers": lines }))
 }
 
 /// Returns the fields of [`MemberProgress::Done`].

@@ -8,6 +8,7 @@ use anyhow::Result;
 use clap::Args;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure, exit_with};
+use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_status::health::EnsembleHealth;
 use tokio::time::{MissedTickBehavior, interval};
@@ -92,13 +93,13 @@ pub(super) fn run(
         Some(state) => Target::Folder(folder, state),
         None => Target::Servers(Box::new(connect)),
     };
-    let (is_json, is_watching) = (arguments.json, arguments.watch);
+    let (out, is_watching) = (&mut Output::new(arguments.json), arguments.watch);
     let status = connect::block_on(async {
         if is_watching {
-            return watch(&target, is_json).await;
+            return watch(&target, out).await;
         }
         let status = target.survey().await?;
-        terminal::print_text(&format_status(&status, is_json))?;
+        terminal::print_text(&format_status(&status, out))?;
         Ok(status)
     })?;
     exit_with(status.verdict.exit_code())
@@ -153,8 +154,8 @@ fn local_ensemble(
     }))
 }
 
-fn format_status(status: &EnsembleHealth, is_json: bool) -> String {
-    if is_json {
+fn format_status(status: &EnsembleHealth, out: &mut Output) -> String {
+    if out.is_json() {
         let object = view::to_json(status).to_string();
         terminal::escape_json(&object).into_owned() + "\n"
     } else {
@@ -163,8 +164,8 @@ fn format_status(status: &EnsembleHealth, is_json: bool) -> String {
 }
 
 /// Shows the status until ctrl-C. On a terminal, each update replaces the last one.
-async fn watch(target: &Target, is_json: bool) -> Result<EnsembleHealth, Failure> {
-    let redraws = io::stdout().is_terminal() && !is_json;
+async fn watch(target: &Target, out: &mut Output) -> Result<EnsembleHealth, Failure> {
+    let redraws = io::stdout().is_terminal() && !out.is_json();
     let mut ticks = interval(REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = None;
@@ -180,14 +181,18 @@ async fn watch(target: &Target, is_json: bool) -> Result<EnsembleHealth, Failure
                 None => return Err(Failure::new(Exit::Interrupted, "")),
             },
         };
-        let text = format_status(&status, is_json);
+        let text = format_status(&status, out);
         if redraws {
             // ANSI codes: `H` moves to the top left, `K` clears the rest of a line, and `J` the
             // rest of the screen.
             let lines = terminal::escape_multiline(&text).replace('\n', "\x1b[K\n");
             terminal::print_raw(&format!("\x1b[H{lines}\x1b[J"))?;
         } else {
-            let gap = if is_json || last.is_none() { "" } else { "\n" };
+            let gap = if out.is_json() || last.is_none() {
+                ""
+            } else {
+                "\n"
+            };
             terminal::print_text(&format!("{gap}{text}"))?;
         }
         last = Some(status);

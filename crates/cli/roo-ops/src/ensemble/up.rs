@@ -16,6 +16,7 @@ use anyhow::{Context, Result, bail, ensure};
 use roo_config::peer_secret::{SECRET_FILE, Secret};
 use roo_shell::connect;
 use roo_shell::failure::exit_with;
+use roo_shell::output::Output;
 use roo_shell::terminal;
 use rustix::process::Signal;
 use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM, SIGUSR1};
@@ -50,7 +51,7 @@ pub(super) fn run(
     server_count: Option<u16>,
     wants_tls: bool,
     options: &ServerOptions,
-    json: bool,
+    out: &mut Output,
 ) -> Result<()> {
     options.check(server_count)?;
     let mut state = prepare(folder, server_count, options)?;
@@ -67,7 +68,7 @@ pub(super) fn run(
     watch_signals(events.clone())?;
     state.runner = state_file::process(std::process::id());
     folder.save(&state)?;
-    let screen = Screen::new(json, state.servers.iter().map(|it| it.id));
+    let screen = Screen::new(out.is_json(), state.servers.iter().map(|it| it.id));
     let mut runner = Runner {
         folder,
         options,
@@ -77,7 +78,7 @@ pub(super) fn run(
         screen,
         pki: (wants_tls || has_tls).then_some(pki),
     };
-    runner.print_banner(json);
+    runner.print_banner(out);
     let result = runner
         .start_all()
         .and_then(|()| runner.run_event_loop(&inbox));
@@ -258,13 +259,13 @@ struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn print_banner(&mut self, json: bool) {
+    fn print_banner(&mut self, out: &mut Output) {
         let ports = self.state.servers.iter();
         let hosts: Vec<String> = ports
             .map(|server| format!("127.0.0.1:{}", server.client_port))
             .collect();
         let hosts = hosts.join(",");
-        if json {
+        if out.is_json() {
             let dir = self.folder.display().to_string();
             // The servers must go on even if the output is closed.
             let _ = terminal::print_json(&serde_json::json!({ "connect": hosts, "dir": dir }));

@@ -56,7 +56,7 @@ pub(super) struct CopyArguments {
 pub(super) async fn run(
     arguments: CopyArguments,
     connect: ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     if connect.server.is_some() {
         let text = "the servers are arguments of this command: roo migrate copy SOURCE TARGET";
@@ -65,7 +65,7 @@ pub(super) async fn run(
     let task = Task::new(arguments, &connect)?;
     let mut has_copied_once = false;
     loop {
-        match task.attempt(&mut has_copied_once, json).await {
+        match task.attempt(&mut has_copied_once, out).await {
             Err(failure) if has_copied_once && !task.once && is_temporary(&failure) => {
                 terminal::print_stderr(format_args!("roo: {failure}; trying again"));
             }
@@ -113,7 +113,7 @@ impl Task {
     }
 
     /// Copies until the connection to one of the sides is lost, or everything is done.
-    async fn attempt(&self, has_copied_once: &mut bool, json: bool) -> Result<(), Failure> {
+    async fn attempt(&self, has_copied_once: &mut bool, out: &mut Output) -> Result<(), Failure> {
         let source = self.source.connect().await?;
         let target = self.target.connect().await?;
         // Creates the target's chroot, which is the parent of any top-level path.
@@ -131,14 +131,14 @@ impl Task {
         *has_copied_once = true;
         if let Some(feed) = feed {
             let text = format!("{round}. Following changes; stop with Ctrl-C.");
-            Output::new(json).result(text, &round.to_json())?;
-            return follow(&mut copier, feed, json).await;
+            out.result(text, &round.to_json())?;
+            return follow(&mut copier, feed, out).await;
         }
         for _ in 1..ROUNDS_MAX {
             if round.changed == 0 {
                 break;
             }
-            if json {
+            if out.is_json() {
                 terminal::print_json(&round.to_json())?;
             } else {
                 terminal::print_stderr(format_args!("{round}; comparing again"));
@@ -146,12 +146,12 @@ impl Task {
             round = copier.run_round(false).await?;
         }
         copier.close().await;
-        finish(&round, json)
+        finish(&round, out)
     }
 }
 
 /// Copies what changes. Never returns without an error.
-async fn follow(copier: &mut Copier, feed: ChangeFeed, json: bool) -> Result<(), Failure> {
+async fn follow(copier: &mut Copier, feed: ChangeFeed, out: &mut Output) -> Result<(), Failure> {
     let (mut copied, mut reported) = (0, Instant::now());
     loop {
         copied += match feed.next().await? {
@@ -160,19 +160,19 @@ async fn follow(copier: &mut Copier, feed: ChangeFeed, json: bool) -> Result<(),
         };
         if copied > 0 && reported.elapsed() >= REPORT_INTERVAL {
             let text = format!("Copied {} more", roo_units::count(copied, "node"));
-            Output::new(json).result(text, &json!({ "copied": copied }))?;
+            out.result(text, &json!({ "copied": copied }))?;
             (copied, reported) = (0, Instant::now());
         }
     }
 }
 
-fn finish(round: &writer::Round, json: bool) -> Result<(), Failure> {
+fn finish(round: &writer::Round, out: &mut Output) -> Result<(), Failure> {
     if round.changed > 0 {
         let text = "the source changes faster than it can be copied; stop the clients that write to \
                     it, and run this command again";
         return Err(Failure::failed(text));
     }
-    Output::new(json).result(format_args!("{round}."), &round.to_json())
+    out.result(format_args!("{round}."), &round.to_json())
 }
 
 #[cfg(test)]

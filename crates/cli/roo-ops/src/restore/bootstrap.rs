@@ -63,15 +63,14 @@ impl BootstrapArguments {
         source: &BackupSource,
         when: &MomentArguments,
         others: &ConnectArguments,
-        json: bool,
+        out: &mut Output,
     ) -> Result<(), Failure> {
         if let Some(reason) = self.reason_to_skip(others)? {
             let object = json!({ "restored": null, "reason": reason });
-            return Output::new(json)
-                .result(format_args!("nothing was restored: {reason}"), &object);
+            return out.result(format_args!("nothing was restored: {reason}"), &object);
         }
         let (summary, object) = restore(data_dir, source, when)?;
-        Output::new(json).result(
+        out.result(
             format_args!("restored {summary}"),
             &json!({ "restored": object }),
         )

@@ -18,6 +18,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::WallTime;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::path::CONFIG;
+use roo_shell::output::Output;
 use roo_shell::shell::{commit_file, temp_path};
 use roo_shell::terminal;
 use roo_state::state::State;
@@ -43,7 +44,7 @@ pub(super) fn prepare(
     target: &Path,
     ids: &[u8],
     disk: &Arc<dyn Disk>,
-    json: bool,
+    out: &mut Output,
 ) -> Result<()> {
     let (summary, restored) = (summary(&replay), summary_json(&replay));
     let mut state = replay.state;
@@ -68,7 +69,7 @@ pub(super) fn prepare(
         let _ = fs::remove_dir_all(&staging_dir);
         return Err(error);
     }
-    if json {
+    if out.is_json() {
         let servers = members
             .iter()
             .map(|(id, host)| json!({ "id": id.0, "host": host }));

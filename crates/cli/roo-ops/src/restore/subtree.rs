@@ -50,7 +50,7 @@ pub(super) fn restore(
     top: &str,
     arguments: &SubtreeArguments,
     connect: &ConnectArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     if top != "/" && is_under(top, ZOOKEEPER) {
         return Err(Failure::usage(format!("{top} is reserved for the server")));
@@ -61,7 +61,7 @@ pub(super) fn restore(
              an earlier one, and roo log show says when it was deleted"
         )));
     }
-    connect.run(async |client| plan_and_apply(client, backup, top, arguments, json).await)
+    connect.run(async |client| plan_and_apply(client, backup, top, arguments, out).await)
 }
 
 async fn plan_and_apply(
@@ -69,7 +69,7 @@ async fn plan_and_apply(
     backup: &BackupTree,
     top: &str,
     arguments: &SubtreeArguments,
-    json: bool,
+    out: &mut Output,
 ) -> Result<(), Failure> {
     if !client.chroot().is_empty() {
         return Err(Failure::usage(
@@ -82,13 +82,13 @@ async fn plan_and_apply(
     };
     let plan = read_and_compare(client, backup, top, rules).await?;
     let mut object = Value::Null;
-    if json {
+    if out.is_json() {
         object = plan_json(top, &plan);
     } else {
         print_plan(&plan, arguments.dry_run)?;
     }
     match &arguments.apply {
-        None if json => terminal::print_json(&object),
+        None if out.is_json() => terminal::print_json(&object),
         None => print_dry_run(&plan),
         Some(id) if !id.is_empty() && *id != plan.id() => Err(Failure::failed(format!(
             "nothing was changed: the ensemble has changed since --dry-run, and the plan is now {}",
@@ -97,7 +97,7 @@ async fn plan_and_apply(
         Some(_) => {
             let applied = apply(client, backup, top, rules, plan).await?;
             object["applied"] = applied.into();
-            Output::new(json).result(
+            out.result(
                 format_args!("restored {top}: {}", changes_made_text(applied)),
                 &object,
             )

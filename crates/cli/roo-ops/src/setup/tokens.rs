@@ -75,10 +75,14 @@ impl CreateOptions {
 }
 
 /// Runs a subcommand.
-pub fn run(arguments: TokenArguments, global_options: &ConnectArguments, json: bool) -> Result<()> {
+pub fn run(
+    arguments: TokenArguments,
+    global_options: &ConnectArguments,
+    out: &mut Output,
+) -> Result<()> {
     match arguments.command {
         Command::Create { options, connect } => {
-            connect::block_on(create(&connect.merge(global_options), &options, json))
+            connect::block_on(create(&connect.merge(global_options), &options, out))
         }
         Command::List(connect) => connect.merge(global_options).run(async |client| {
             let mut tokens = read(client).await?.0.tokens;
@@ -93,7 +97,7 @@ pub fn run(arguments: TokenArguments, global_options: &ConnectArguments, json: b
             let objects = Vec::from_iter(rows.clone().map(
                 |(id, expires, left)| json!({ "id": id, "expires": expires, "uses_left": left }),
             ));
-            Output::new(json).table(
+            out.table(
                 ["id", "expires", "uses left"],
                 rows.map(|(id, expires, left)| [id.to_string(), expires, left.to_string()]),
                 &objects,
@@ -103,7 +107,7 @@ pub fn run(arguments: TokenArguments, global_options: &ConnectArguments, json: b
             let missing =
                 || Failure::failed(format!("there is no token {id}; see `roo token list`"));
             update(client, |it| it.tokens.remove(&id).ok_or_else(missing)).await?;
-            Output::new(json).result(format_args!("token {id}: revoked"), &json!({ "id": id }))
+            out.result(format_args!("token {id}: revoked"), &json!({ "id": id }))
         }),
     }
 }
@@ -118,7 +122,7 @@ fn time(ms: i64) -> String {
 pub(super) async fn create(
     connect: &ConnectArguments,
     options: &CreateOptions,
-    json: bool,
+    out: &mut Output,
 ) -> Result<()> {
     let now = Timestamp::now().as_millisecond();
     let expires_at = now.saturating_add(options.ttl.as_millis().try_into().unwrap_or(i64::MAX));
@@ -165,7 +169,7 @@ pub(super) async fn create(
         count(usize::from(options.uses), "more host"),
         time(expires_at),
     );
-    Output::new(json).result(
+    out.result(
         format_args!(
             "Run this on {hosts} before {expires}, and keep it secret:\n  roo join {argument}"
         ),

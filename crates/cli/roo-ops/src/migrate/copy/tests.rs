@@ -51,7 +51,12 @@ impl Sides {
             delete,
             ..self.arguments()
         };
-        run(arguments, ConnectArguments::default(), false).await
+        run(
+            arguments,
+            ConnectArguments::default(),
+            &mut Output::new(false),
+        )
+        .await
     }
 
     fn stop(self) {
@@ -159,8 +164,9 @@ fn a_copy_follows_changes() {
             source.delete("/a/b", Version::Any).await.unwrap();
             deleted.await.unwrap();
         };
+        let out = &mut Output::new(false);
         tokio::select! {
-            ended = run(arguments, ConnectArguments::default(), false) => panic!("{ended:?}"),
+            ended = run(arguments, ConnectArguments::default(), out) => panic!("{ended:?}"),
             () = changes => {}
         }
     });
@@ -190,7 +196,12 @@ fn a_tree_is_not_copied_into_itself() {
                 target,
                 ..sides.arguments()
             };
-            let copied = run(arguments, ConnectArguments::default(), false).await;
+            let copied = run(
+                arguments,
+                ConnectArguments::default(),
+                &mut Output::new(false),
+            )
+            .await;
             let is_usage = copied.is_err_and(|failure| failure.exit == Exit::Usage);
             assert_eq!(is_usage, is_refused, "{what}");
         }
@@ -210,9 +221,14 @@ fn a_source_that_comes_back_without_data_deletes_nothing() {
             ..task
         };
         let mut has_begun = false;
-        task.attempt(&mut has_begun, false).await.unwrap();
+        task.attempt(&mut has_begun, &mut Output::new(false))
+            .await
+            .unwrap();
         source.delete("/a", Version::Any).await.unwrap();
-        let refused = task.attempt(&mut has_begun, false).await.unwrap_err();
+        let refused = task
+            .attempt(&mut has_begun, &mut Output::new(false))
+            .await
+            .unwrap_err();
         assert!(refused.text.contains("--delete"), "{refused}");
         assert!(target.exists("/a").await.unwrap().is_some());
     });
