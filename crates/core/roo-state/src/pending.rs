@@ -259,7 +259,8 @@ impl StagedChanges {
 pub struct Overlay {
     nodes: HashMap<Arc<str>, Record>,
     /// The paths changed by each transaction, to remove their records once it's applied.
-    order: VecDeque<(Zxid, Arc<str>, Option<PreparedNode>)>,
+    /// A path is `None` if a later entry has taken it over.
+    order: VecDeque<(Zxid, Option<Arc<str>>, Option<PreparedNode>)>,
     /// The number of pending nodes that each session owns.
     owners: HashMap<i64, u32>,
     staged: StagedChanges,
@@ -339,7 +340,8 @@ impl Overlay {
             && let Some((at, path, _)) = self.order.pop_front()
         {
             // Keep the record if a later change of the node is still pending.
-            if let Entry::Occupied(record) = self.nodes.entry(path)
+            if let Some(path) = path
+                && let Entry::Occupied(record) = self.nodes.entry(path)
                 && record.get().zxid == at
             {
                 decrement_owner_count(&mut self.owners, &record.remove());
@@ -447,9 +449,21 @@ impl Overlay {
                 .digest
                 .wrapping_sub(before.digest_contribution())
                 .wrapping_add(digest);
+            // Consecutive requests often change the same parent, and only the last must look it up again.
+            let recent = if matches!(entry, Entry::Occupied(_)) {
+                3
+            } else {
+                0
+            };
+            let path = self
+                .order
+                .iter_mut()
+                .rev()
+                .take(recent)
+                .find_map(|it| it.1.take_if(|path| Arc::ptr_eq(path, entry.key())));
             self.order.push_back((
                 zxid,
-                Arc::clone(entry.key()),
+                path.or_else(|| Some(Arc::clone(entry.key()))),
                 node.as_ref().and_then(PendingNode::prepared),
             ));
             let record = Record { zxid, node, digest };
