@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use roo_base::limits;
+use roo_client::subtree::{ChangedParts, EntryRef};
 use roo_proto::acl::{Acl, PERM_READ};
 use roo_proto::ids::WallTime;
 use roo_proto::ids::Zxid;
 use roo_proto::path::is_under;
+use roo_proto::stat::Stat;
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
@@ -297,7 +299,18 @@ impl TreeDiffer<'_> {
                 None => Some(Kind::Removed),
                 Some(id) if !self.principal.may_read(&state, id) => return true,
                 Some(_) if path == "/" => None,
-                Some(id) => (state.tree.data(id) != node.data).then_some(Kind::Changed),
+                Some(id) => {
+                    let (tree, entry) = (&state.tree, |data, acl| EntryRef {
+                        data,
+                        acl,
+                        kind: None,
+                        stat: Stat::default(),
+                    });
+                    let saved = entry(node.data, node.acl.map_or(&[], |it| it));
+                    let current = entry(tree.data(id), tree.acls.list(tree.acl_id(id)));
+                    (ChangedParts::between(&saved, &current) != ChangedParts::default())
+                        .then_some(Kind::Changed)
+                }
             }
         };
         self.listable_paths.insert(hash);

@@ -130,7 +130,7 @@ fn a_large_acl_is_not_copied_for_every_deleted_node() {
 fn nodes_missing_since_a_snapshot_are_brought_back() {
     let server = writing();
     let mut client = server.client();
-    for path in ["/a", "/a/gone", "/a/changed"] {
+    for path in ["/a", "/a/gone", "/a/changed", "/a/acl"] {
         client.create(path, b"1").unwrap();
     }
     let browser = browser(&server);
@@ -147,8 +147,11 @@ fn nodes_missing_since_a_snapshot_are_brought_back() {
         &json!({ "path": "/a/changed", "revision": browser.get("tree?path=/a/changed")["stat"]["revision"], "data": "Mg==" }),
     );
     client.create("/a/new", b"").unwrap();
+    let acl = wire::set_acl("/a/acl", &[(1, "world", "anyone")]);
+    assert_eq!(client.call(1, op_code::SET_ACL, &acl).unwrap().error, 0);
     let compared = browser.get(&format!("backups/compare?name={name}&path=/a"));
     let expected = json!([
+        { "path": "/a/acl", "kind": "changed" },
         { "path": "/a/changed", "kind": "changed" },
         { "path": "/a/gone", "kind": "removed" },
         { "path": "/a/new", "kind": "added" },
@@ -157,7 +160,7 @@ fn nodes_missing_since_a_snapshot_are_brought_back() {
     assert_eq!(browser.get("backups")["snapshots"][0]["verified"], true);
     let restore = json!({ "name": name, "path": "/a", "apply": true });
     let left = done(&browser, "backups/restore", &restore);
-    assert_eq!(left["differences"].as_array().unwrap().len(), 2);
+    assert_eq!(left["differences"].as_array().unwrap().len(), 3);
     assert_eq!(browser.get("tree?path=/a/gone")["data"], "MQ==");
 }
 
