@@ -448,6 +448,7 @@ impl Replica {
         if zab_deadline.is_some_and(|at| at <= self.server.now) {
             if let RoleState::Leading(leader) = &mut self.role_state {
                 leader.renew_own_lease(&mut self.server);
+                self.server.lend_spare_memory(state);
             }
             self.server.zab_event(roo_zab::Event::DeadlineReached);
         }

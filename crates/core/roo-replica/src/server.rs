@@ -201,6 +201,19 @@ impl Server {
         }
     }
 
+    /// Lets the records that wait for a leader's disk use half of the memory that the tree leaves free.
+    /// The other half is for what they add to the tree.
+    pub(crate) fn lend_spare_memory(&mut self, state: &State) {
+        const MAX_BYTES: u64 = 1 << 30;
+        let limit = self.config.prepare.max_tree_bytes;
+        if let Some(zab) = &mut self.zab
+            && limit != u64::MAX
+        {
+            let spare = limit.saturating_sub(state.tree.used_memory(limit)) / 2;
+            zab.set_spare_bytes(usize::try_from(spare.min(MAX_BYTES)).unwrap_or(0));
+        }
+    }
+
     /// Passes the collected transactions to Zab or, without an ensemble, to the log.
     #[inline]
     pub(crate) fn propose_batch(&mut self) {

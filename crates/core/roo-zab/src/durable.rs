@@ -70,6 +70,8 @@ pub(crate) struct Log {
     unsynced_chunk_ends: VecDeque<Zxid>,
     /// The bytes appended since the last complete chunk.
     partial_chunk_bytes: usize,
+    /// See [`crate::Zab::set_spare_bytes`].
+    pub(crate) spare_bytes: usize,
 }
 
 impl Log {
@@ -96,6 +98,7 @@ impl Log {
             installing: None,
             unsynced_chunk_ends: VecDeque::new(),
             partial_chunk_bytes: 0,
+            spare_bytes: 0,
         }
     }
 
@@ -209,17 +212,21 @@ impl Log {
         effects.push(Effect::Append { batch });
     }
 
+    const fn max_unsynced_chunks(&self, config: &Config) -> usize {
+        config.max_unsynced_bytes.saturating_add(self.spare_bytes) / CHUNK_BYTES
+    }
+
     /// Whether the backlog of unsynced records is too large. If so, a leader waits for its own
     /// disk before it commits more.
     pub(crate) fn is_backlogged(&self, config: &Config) -> bool {
-        self.unsynced_chunk_ends.len() >= config.max_unsynced_bytes / CHUNK_BYTES
+        self.unsynced_chunk_ends.len() >= self.max_unsynced_chunks(config)
     }
 
     /// The zxid at which the records that wait for the disk reach half of the limit of
     /// [`Self::is_backlogged`]; `None` if there are fewer.
     pub(crate) fn half_backlog_zxid(&self, config: &Config) -> Option<Zxid> {
         self.unsynced_chunk_ends
-            .get((config.max_unsynced_bytes / CHUNK_BYTES / 2).saturating_sub(1))
+            .get((self.max_unsynced_chunks(config) / 2).saturating_sub(1))
             .copied()
     }
 

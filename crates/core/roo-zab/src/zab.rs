@@ -133,6 +133,11 @@ impl Zab {
         steps.map(core::mem::take).unwrap_or_default()
     }
 
+    /// Sets how much memory the backlog may use beyond [`Config::max_unsynced_bytes`].
+    pub const fn set_spare_bytes(&mut self, bytes: usize) {
+        self.server.log.spare_bytes = bytes;
+    }
+
     /// Starts the first election.
     pub fn start(&mut self, now: Time, effects: &mut Vec<Effect>) {
         (self.server.now, self.server.started_at) = (now, now);

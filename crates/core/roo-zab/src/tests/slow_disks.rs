@@ -108,6 +108,27 @@ fn a_growing_backlog_causes_a_transfer_only_if_a_quorum_is_much_faster() {
 }
 
 #[test]
+fn spare_memory_postpones_the_transfer() {
+    let (mut world, [leader, ..]) = ensemble_of::<3>();
+    world.held_disks.insert(leader);
+    for _ in 0..4 {
+        world.propose(leader, &"x".repeat(8 << 20));
+    }
+    for (spare_bytes, hands_over) in [(64 << 20, false), (0, true)] {
+        world
+            .nodes
+            .get_mut(&leader)
+            .unwrap()
+            .zab
+            .as_mut()
+            .unwrap()
+            .set_spare_bytes(spare_bytes);
+        world.advance(900);
+        assert_eq!(world.leader().unwrap() != leader, hands_over);
+    }
+}
+
+#[test]
 fn a_transfer_gives_a_slow_target_as_long_as_it_usually_takes() {
     let (mut world, [leader, target, _]) = ensemble_of();
     for transfers in [false, true] {
