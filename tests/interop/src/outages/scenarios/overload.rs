@@ -274,7 +274,16 @@ fn set_concurrently(
     servers: impl Iterator<Item = u8>,
     sets: &[Vec<u8>],
 ) -> Result<()> {
-    let sessions = Vec::from_iter(servers.map(|id| trial.session(id)));
+    // One by one, slow syncs would let the first sessions expire before the last is open.
+    let sessions = thread::scope(|scope| {
+        let addresses = servers.map(|id| trial.address(id));
+        let opening =
+            Vec::from_iter(addresses.map(|it| scope.spawn(move || Session::open_soon(it))));
+        Vec::from_iter(opening.into_iter().map(|it| {
+            it.join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        }))
+    });
     let all_succeed = thread::scope(|scope| {
         let write = |session: Result<Session>| {
             scope.spawn(move || pipeline(&mut session?, op::SET_DATA, sets))
