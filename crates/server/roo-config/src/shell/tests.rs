@@ -51,7 +51,9 @@ fn values_are_those_that_bash_computes() {
     ] {
         let whole = format!("{script}\nprintf %s \"${{F-}}\"");
         let mut bash = Process::new("bash");
-        bash.args(["--norc", "-c", &whole]).env("GIVEN", "a  b");
+        bash.args(["--norc", "-c", &whole])
+            .env_clear()
+            .env("GIVEN", "a  b");
         let expected = String::from_utf8(bash.output().unwrap().stdout).unwrap();
         assert_eq!(evaluate(script).unwrap(), expected, "{script}");
     }
