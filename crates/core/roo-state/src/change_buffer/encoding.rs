@@ -270,8 +270,13 @@ impl Summary {
     }
 }
 
-/// Adds the ACLs that follow an encoded summary to `history`.
-pub(super) fn decode_acl_ends(r: &mut Reader<'_>, history: &mut AclHistory) -> Option<()> {
+/// Adds the ACLs that follow an encoded summary to `history`. All segments must use the same table
+/// `known`, so that equal ACLs share their memory, as they did before the restart.
+pub(super) fn decode_acl_ends(
+    r: &mut Reader<'_>,
+    known: &mut AclTable,
+    history: &mut AclHistory,
+) -> Option<()> {
     let acls = acls(r)?;
     while !r.remaining().is_empty() {
         let (entry, kind, acl) = (
@@ -279,11 +284,16 @@ pub(super) fn decode_acl_ends(r: &mut Reader<'_>, history: &mut AclHistory) -> O
             ChangeKind::from_code(number(r)?)?,
             acl_id(r, &acls)?,
         );
+        let acl = if acl == AclId::OPEN {
+            acl
+        } else {
+            known.acquire(&acls.list(acl).into())
+        };
         history.record(
             entry,
             kind,
             str::from_utf8(r.buffer().ok()??).ok()?,
-            &acls,
+            known,
             acl,
         );
     }

@@ -8,6 +8,7 @@ use roo_proto::jute::Reader;
 use super::encoding::decode_acl_ends;
 use super::fingerprints::agree;
 use super::{ChangeBuffer, Location, Segment, Summary};
+use crate::acl_table::AclTable;
 
 impl ChangeBuffer {
     /// The oldest segment that the server hasn't tried to save.
@@ -131,8 +132,11 @@ impl SavedSegments {
             return;
         }
         buffer.offered = buffer.base;
+        let mut known = AclTable::default();
         for (summary, location, acls) in self.chain.into_iter().rev() {
-            if decode_acl_ends(&mut Reader::new(&acls), &mut buffer.acl_history).is_none() {
+            if decode_acl_ends(&mut Reader::new(&acls), &mut known, &mut buffer.acl_history)
+                .is_none()
+            {
                 break;
             }
             (buffer.base, buffer.evicted) = (summary.after.0, summary.after.0);

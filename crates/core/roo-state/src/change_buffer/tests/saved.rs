@@ -215,6 +215,14 @@ fn lost_files_and_those_of_another_history_only_shorten_it() {
 }
 
 #[test]
+fn a_restart_keeps_as_many_acl_changes_as_fit_before_it() {
+    let steps = [&[(2, 20)][..], &[(0, 255); 6]].concat().repeat(50);
+    let (running, files) = saved(&steps, steps.len());
+    let all = |state: &State| files.feed(state, &[owner()], "/", Zxid(1)).unwrap();
+    assert_eq!(all(&files.restart((&steps, &[]))), all(&running));
+}
+
+#[test]
 fn a_replay_that_may_not_wait_has_only_the_changes_in_memory() {
     let (state, files) = saved(&[&[(2, 0)][..], &[(0, 100); 900]].concat(), 0);
     assert_eq!(
