@@ -1,6 +1,7 @@
 //! The thread that saves the segments of the change buffer, loads them for readers, and removes old
 //! files. Nothing waits for it except those readers, and its failures only shorten the history.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -99,19 +100,14 @@ impl ChangeThread {
         }
     }
 
-    fn has_space(&self) -> bool {
+    fn has_space(&self, dir: &Path) -> bool {
         let snapshot_bytes = self.shared.state.read_any_time().snapshot_bytes();
-        can_spare(
-            &*self.shared.disk,
-            &self.shared.dir.snapshots,
-            0,
-            snapshot_bytes,
-        )
+        can_spare(&*self.shared.disk, dir, 0, snapshot_bytes)
     }
 
     fn save(&mut self, segment: &Segment) -> Option<Location> {
         let (summary, events) = (&segment.summary, segment.events.as_ref()?);
-        if !self.has_space() {
+        if !self.has_space(&self.shared.dir.snapshots) {
             self.warn("the disk has too little space");
             return None;
         }
@@ -133,8 +129,10 @@ impl ChangeThread {
             .shared
             .log_index
             .lock()
-            .offset_before(summary.bounds().0)
-            .filter(|_| summary.logged_bytes > 0);
+            .offset_before(summary.bounds().0);
+        // On a disk that lacks space, purges keep no logs for the history.
+        let in_log =
+            in_log.filter(|_| summary.logged_bytes > 0 && self.has_space(&self.shared.dir.logs));
         let contents = change_contents::encode(
             events,
             segment.contents.as_deref().unwrap_or_default(),
@@ -218,7 +216,7 @@ impl ChangeThread {
             if needed.is_some_and(|it| it <= file)
                 && bytes <= self.max_bytes
                 && is_recent
-                && self.has_space()
+                && self.has_space(&self.shared.dir.snapshots)
             {
                 return;
             }
