@@ -62,10 +62,13 @@ impl Writer {
         })
     }
 
-    fn append(&mut self, blocks: &[&[u8]]) -> io::Result<()> {
+    /// Each block is given in pieces.
+    fn append(&mut self, blocks: &[&[&[u8]]]) -> io::Result<()> {
         let mut out = Vec::with_capacity(
             blocks
                 .iter()
+                .copied()
+                .flatten()
                 .map(|it| BLOCK_HEADER_LEN + it.len() + encryption::OVERHEAD)
                 .sum(),
         );
@@ -76,10 +79,10 @@ impl Writer {
                 Some(cipher) => cipher.seal(
                     &mut Nonces::random()?,
                     self.end + start as u64,
-                    block,
+                    &block.concat(),
                     &mut out,
                 )?,
-                None => out.extend_from_slice(block),
+                None => block.iter().for_each(|it| out.extend_from_slice(it)),
             }
             let (header, body) = out[start..].split_at_mut(BLOCK_HEADER_LEN);
             let length = u32::try_from(body.len()).map_err(io::Error::other)?;
@@ -270,7 +273,7 @@ impl ChangeFiles {
         Ok(Blocks::open(&*self.disk, &self.path(number, DATA))?.map(|it| Blocks { offset, ..it }))
     }
 
-    /// Saves a segment, and returns its file number and offset.
+    /// Saves a segment, whose contents are given in pieces, and returns its file number and offset.
     ///
     /// # Errors
     /// If the disk fails. The next segment then begins a new file.
@@ -278,7 +281,7 @@ impl ChangeFiles {
         &mut self,
         summary: &[u8],
         events: &[u8],
-        contents: &[u8],
+        contents: &[&[u8]],
         now: WallTime,
     ) -> io::Result<(u64, u64)> {
         let (mut data, mut index) = match self.open.take() {
@@ -299,8 +302,8 @@ impl ChangeFiles {
             }
         };
         let offset = data.end;
-        data.append(&[events, contents])?;
-        index.append(&[&[&offset.to_be_bytes(), summary].concat()])?;
+        data.append(&[&[events], contents])?;
+        index.append(&[&[&offset.to_be_bytes(), summary]])?;
         self.files.insert(
             self.newest,
             FileInfo {
@@ -361,7 +364,7 @@ mod tests {
             let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(sim.clone()), Path::new("/d"));
             let parts: [&[u8]; 3] = [b"secret summary", b"secret events", b"secret contents"];
             ChangeFiles::find(&disk, root)
-                .append(parts[0], parts[1], parts[2], WallTime(0))
+                .append(parts[0], parts[1], &[parts[2]], WallTime(0))
                 .unwrap();
             let read = || {
                 let (files, mut found) = (ChangeFiles::find(&disk, root), Vec::new());

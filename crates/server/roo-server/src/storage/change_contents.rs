@@ -16,8 +16,13 @@ use roo_store::log::{LogOffset, MAX_PAYLOAD};
 
 use crate::shared::storage_context::StorageContext;
 
-/// Encodes a block, which refers to the log from `start` on, if that is given.
-pub(super) fn encode(events: &Events, contents: &[u8], start: Option<LogOffset>) -> Vec<u8> {
+/// Encodes a block, which refers to the log from `start` on, if that is given. It has two pieces, so
+/// that `contents` needn't be copied.
+pub(super) fn encode<'a>(
+    events: &Events,
+    contents: &'a [u8],
+    start: Option<LogOffset>,
+) -> (Vec<u8>, &'a [u8]) {
     let reference = start.and_then(|it| Some((it, events.omit_logged_values(contents)?)));
     let mut block = Vec::new();
     jute::put_bool(&mut block, reference.is_some());
@@ -26,10 +31,9 @@ pub(super) fn encode(events: &Events, contents: &[u8], start: Option<LogOffset>)
         jute::put_i64(&mut block, start.offset.cast_signed());
         jute::put_i32(&mut block, crc32fast::hash(contents).cast_signed());
         block.extend(rest);
-    } else {
-        block.extend_from_slice(contents);
+        return (block, &[]);
     }
-    block
+    (block, contents)
 }
 
 /// The contents in a block; `None` unless `read_log` returns the same values that were left out.

@@ -133,7 +133,7 @@ impl ChangeThread {
         // On a disk that lacks space, purges keep no logs for the history.
         let in_log =
             in_log.filter(|_| summary.logged_bytes > 0 && self.has_space(&self.shared.dir.logs));
-        let contents = change_contents::encode(
+        let (head, tail) = change_contents::encode(
             events,
             segment.contents.as_deref().unwrap_or_default(),
             in_log,
@@ -141,13 +141,13 @@ impl ChangeThread {
         let (summary, events) = (summary.encode(events), events.encode(summary));
         let saved = self
             .files
-            .append(&summary, &events, &contents, self.shared.clock.wall());
+            .append(&summary, &events, &[&head, tail], self.shared.clock.wall());
         let (file, offset) = saved
             .inspect_err(|error| self.warn(&format!("cannot write it: {error}")))
             .ok()?;
         Counters::add(
             &self.shared.stats.counters.change_history_written_bytes,
-            summary.len() + events.len() + contents.len(),
+            summary.len() + events.len() + head.len() + tail.len(),
         );
         Some(Location { file, offset })
     }
