@@ -7,8 +7,7 @@
 //!
 //! Reading order: `goals` (what is measured and why), `servers` and `load`, the modules that
 //! measure the rows, `figures` and `record` (the results), `table`, `page` and `summary` (the
-//! output). `standard` and `standard_page` are the rows without goals, and `curves` is a separate
-//! measurement.
+//! output). `standard` and `standard_page` are the rows without goals.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
