@@ -10,7 +10,7 @@ use roo_proto::jute::{self, Reader};
 use roo_proto::txn::{Txn, decode_record};
 use roo_state::change_buffer::Events;
 use roo_store::error::StoreError;
-use roo_store::file_name::list_logs;
+use roo_store::file_name::{LogFile, list_logs};
 use roo_store::log::reader::FileReader;
 use roo_store::log::{LogOffset, MAX_PAYLOAD};
 
@@ -37,10 +37,10 @@ pub(super) fn encode<'a>(
 }
 
 /// The contents in a block; `None` unless `read_log` returns the same values that were left out.
-pub(super) fn decode(
+pub(super) fn decode<I: Iterator<Item = (Zxid, Txn)>>(
     events: &Events,
     block: &[u8],
-    read_log: impl FnOnce(LogOffset) -> Option<Vec<(Zxid, Txn)>>,
+    read_log: impl FnOnce(LogOffset) -> I,
 ) -> Option<Vec<u8>> {
     let mut r = Reader::new(block);
     if !r.bool().ok()? {
@@ -52,35 +52,69 @@ pub(super) fn decode(
     };
     let checksum = r.i32().ok()?.cast_unsigned();
     events
-        .restore_logged_values(r.remaining(), read_log(start)?.into_iter())
+        .restore_logged_values(r.remaining(), read_log(start))
         .filter(|it| crc32fast::hash(it) == checksum)
 }
 
-/// The transactions after `after` and up to `last` that the log has from `start` on.
-pub(super) fn read_log(
-    shared: &StorageContext,
+/// Reads a segment's transactions one at a time. Together they can be far larger than the segment,
+/// which keeps almost nothing of a multi that only checks versions.
+pub(super) struct TxnReader<'a> {
+    shared: &'a StorageContext,
     start: LogOffset,
-    (after, last): (Zxid, Zxid),
-) -> Result<Vec<(Zxid, Txn)>, StoreError> {
-    let (logs, mut txns) = (list_logs(&*shared.disk, &shared.dir.logs)?, Vec::new());
-    for log in logs
-        .iter()
-        .filter(|it| (start.file..=last).contains(&it.zxid))
-    {
-        let mut reader = FileReader::open(&*shared.disk, &log.path, MAX_PAYLOAD)?;
-        if log.zxid == start.file {
-            reader.skip_to(start.offset);
+    /// The zxid before the first transaction, and that of the last one.
+    bounds: (Zxid, Zxid),
+    /// The files after the current one; `None` until they are listed.
+    logs: Option<std::vec::IntoIter<LogFile>>,
+    current: Option<FileReader>,
+}
+
+impl<'a> TxnReader<'a> {
+    pub(super) const fn new(
+        shared: &'a StorageContext,
+        start: LogOffset,
+        bounds: (Zxid, Zxid),
+    ) -> Self {
+        Self {
+            shared,
+            start,
+            bounds,
+            logs: None,
+            current: None,
         }
-        while let Some(record) = reader.next_record()? {
-            if record.zxid > after
-                && let Ok((_, txn, _)) = decode_record(record.payload)
+    }
+
+    pub(super) fn next_txn(&mut self) -> Result<Option<(Zxid, Txn)>, StoreError> {
+        let (disk, (after, last)) = (&*self.shared.disk, self.bounds);
+        if self.logs.is_none() {
+            self.logs = Some(list_logs(disk, &self.shared.dir.logs)?.into_iter());
+        }
+        loop {
+            while let Some(reader) = &mut self.current
+                && let Some(record) = reader.next_record()?
             {
-                txns.push((record.zxid, txn));
+                if record.zxid > last {
+                    return Ok(None);
+                }
+                if record.zxid > after
+                    && let Ok((_, txn, _)) = decode_record(record.payload)
+                {
+                    return Ok(Some((record.zxid, txn)));
+                }
             }
-            if record.zxid >= last {
-                break;
+            let Some(log) = self
+                .logs
+                .iter_mut()
+                .flatten()
+                .find(|it| it.zxid >= self.start.file)
+            else {
+                return Ok(None);
+            };
+            let reader = self
+                .current
+                .insert(FileReader::open(disk, &log.path, MAX_PAYLOAD)?);
+            if log.zxid == self.start.file {
+                reader.skip_to(self.start.offset);
             }
         }
     }
-    Ok(txns)
 }

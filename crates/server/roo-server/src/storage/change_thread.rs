@@ -188,16 +188,24 @@ impl ChangeThread {
 
     /// The contents in a block; `None` if the log has lost their values.
     fn contents(&self, summary: &Summary, events: &Events, block: &[u8]) -> Poll<Option<Vec<u8>>> {
-        let mut is_temporary = self.shared.log_index.lock().is_behind(summary.bounds().1);
-        let contents = change_contents::decode(events, block, |start| {
-            change_contents::read_log(&self.shared, start, summary.bounds())
-                .inspect_err(|it| is_temporary |= it.is_lack_of_resources())
-                .ok()
+        let is_behind = self.shared.log_index.lock().is_behind(summary.bounds().1);
+        let mut failure = None;
+        let slot = &mut failure;
+        let contents = change_contents::decode(events, block, move |start| {
+            let mut reader = change_contents::TxnReader::new(&self.shared, start, summary.bounds());
+            std::iter::from_fn(move || {
+                reader
+                    .next_txn()
+                    .map_err(|error| *slot = Some(error))
+                    .ok()?
+            })
         });
-        match contents {
-            None if is_temporary => return Poll::Pending,
-            None => self.warn("a log with its values was removed or damaged"),
-            Some(_) => {}
+        match (&contents, failure) {
+            (Some(_), _) => {}
+            _ if is_behind => return Poll::Pending,
+            (_, Some(error)) if error.is_lack_of_resources() => return Poll::Pending,
+            (_, Some(error)) => self.warn(&format!("cannot read its values from the log: {error}")),
+            (_, None) => self.warn("a log with its values was removed"),
         }
         Poll::Ready(contents)
     }
