@@ -16,8 +16,7 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, WaitFor, WaitQueue};
 /// # Guarantees
 /// - The servers let only one session lead at a time. The next leader is the candidate that has
 ///   waited longest.
-/// - Each leader's [`LockGuard::fencing_token`] is greater than the previous leader's. Use it as a fencing
-///   token.
+/// - Each leader's [`LockGuard::fencing_token`] is greater than the previous leader's.
 ///
 /// As with [`super::Lock`], a leader that was paused for longer than its session timeout doesn't
 /// know that another one has taken over. So a leader should send its term with every request, and
@@ -26,7 +25,7 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, WaitFor, WaitQueue};
 ///
 /// # When things go wrong
 /// - *Disconnected*: the leader keeps leading as long as its session lives. A leader that can't use
-///   the term for fencing should pause when [`LockGuard::in_doubt`] returns.
+///   the token for fencing should pause when [`LockGuard::in_doubt`] returns.
 /// - *Session lost*: [`LockGuard::lost`] returns.
 /// - *Outcome unknown*: the candidate finds its node again after a reconnect.
 ///

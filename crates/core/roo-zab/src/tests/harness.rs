@@ -1,5 +1,5 @@
 //! A simulation of servers, their disks and the network. Everything that can happen next is a
-//! [`Choice`], made in order or at random.
+//! [`Choice`].
 
 mod effects;
 mod text;

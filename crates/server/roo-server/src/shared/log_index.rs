@@ -33,7 +33,7 @@ impl LogIndex {
         }
     }
 
-    /// An offset from which on the log has, or will have, all records after `zxid`.
+    /// Where to start reading for the records after `zxid`, which may not be written yet.
     pub(crate) fn offset_before(&self, zxid: Zxid) -> Option<LogOffset> {
         Some(self.entries.iter().rev().find(|it| it.0 <= zxid)?.1)
     }
