@@ -166,6 +166,46 @@ fn large_values_are_written_once_and_their_logs_are_kept() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+fn a_feed_does_not_keep_the_log_that_it_skips_in_memory() {
+    let (dir, server) = standalone("changeHistoryBytes=400000\n");
+    let (mut session, long) = (server.session(), format!("/{:x<2000}", ""));
+    session.create(&long, b"").unwrap();
+    let since = session.create("/a", b"").unwrap();
+    let header = |op, is_last| {
+        [
+            Encoder::new().int(op).0,
+            vec![is_last],
+            Encoder::new().int(-1).0,
+        ]
+        .concat()
+    };
+    let check = [header(op::CHECK, 0), Encoder::new().text(&long).int(-1).0].concat();
+    let checks = [check.repeat(450), header(-1, 1)].concat();
+    for number in 0..500 {
+        session.set("/a", &[b'v'; 1000]).unwrap();
+        if number == 60 {
+            // 54 MB of log in the second segment, the first that refers to the log.
+            for _ in 0..60 {
+                session.call_ok("multi", op::MULTI, &checks).unwrap();
+            }
+        }
+    }
+    let peak = || {
+        roo_testkit::servers::status_of(server.id())
+            .unwrap()
+            .peak_resident_bytes
+    };
+    let before = peak();
+    follow(&server, &dir, since).assert_code(0);
+    assert!(
+        peak() < before + 30_000_000,
+        "{before} before, {} now",
+        peak()
+    );
+}
+
+#[test]
 fn the_history_on_disk_keeps_its_limits() {
     for setting in ["changeHistoryDiskBytes=20000\n", "changeHistoryAgeMs=1\n"] {
         let (dir, server, since) = with_long_history(setting);
