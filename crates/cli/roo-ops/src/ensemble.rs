@@ -8,6 +8,7 @@ mod options;
 pub mod report;
 mod screen;
 mod state_file;
+mod supervisor;
 pub(crate) mod survey;
 pub mod temporary;
 mod up;

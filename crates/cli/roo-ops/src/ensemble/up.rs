@@ -1,19 +1,16 @@
 //! `roo ensemble up`: starts the servers, shows their logs, and stops them when it ends.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write as _};
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use roo_config::peer_secret::{SECRET_FILE, Secret};
 use roo_shell::connect;
 use roo_shell::failure::exit_with;
 use roo_shell::output::Output;
@@ -25,6 +22,7 @@ use signal_hook::iterator::Signals;
 use super::options::{DEFAULT_SERVERS, ServerOptions, port_of};
 use super::screen::Screen;
 use super::state_file::{self, Ensemble, EnsembleDir, Server};
+use super::supervisor::{Supervisor, server_command, share_secret};
 use super::{START_STOP_TIMEOUT, survey, view};
 use crate::cert;
 
@@ -73,7 +71,7 @@ pub(super) fn run(
         folder,
         options,
         state,
-        children: BTreeMap::new(),
+        supervisor: Supervisor::default(),
         events,
         screen,
         pki: (wants_tls || has_tls).then_some(pki),
@@ -151,32 +149,6 @@ fn prepare(
     Ok(state)
 }
 
-/// Gives all servers the same secret, so that they accept only each other.
-pub(super) fn share_secret(dirs: &[PathBuf]) -> Result<()> {
-    let files = dirs.iter().map(|dir| dir.join(SECRET_FILE));
-    let existing = files.clone().find_map(|file| fs::read_to_string(file).ok());
-    let secret = match existing {
-        Some(secret) => secret,
-        None => Secret::generate().context("get random numbers")?,
-    };
-    for (dir, file) in dirs.iter().zip(files) {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        created.with_context(|| dir.display().to_string())?;
-        let options = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&file);
-        match options {
-            Ok(mut opened) => opened.write_all(secret.as_bytes()),
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            Err(error) => Err(error),
-        }
-        .with_context(|| file.display().to_string())?;
-    }
-    Ok(())
-}
-
 /// Returns the setting for the admin port of server `id`, counting up from `first`. If the user has
 /// chosen no port and the default one is in use, the setting disables the admin server.
 fn admin_setting(id: u16, first: Option<u16>) -> Result<String> {
@@ -246,12 +218,12 @@ fn watch_signals(events: SyncSender<Event>) -> Result<()> {
     Ok(())
 }
 
-/// Supervises the servers' processes.
+/// Shows what the servers do, and keeps the state file up to date.
 struct Runner<'a> {
     folder: &'a EnsembleDir,
     options: &'a ServerOptions,
     state: Ensemble,
-    children: BTreeMap<u16, Child>,
+    supervisor: Supervisor,
     events: SyncSender<Event>,
     screen: Screen,
     /// The directory of the certificates, if the ensemble has some.
@@ -312,7 +284,6 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Starts a server in its own process group, so that ctrl-C in the terminal doesn't reach it.
     fn start(&mut self, id: u16) -> Result<()> {
         let peers: Vec<String> = self
             .state
@@ -326,36 +297,28 @@ impl Runner<'_> {
             })
             .collect();
         let port = self.state.server(id)?.client_port;
-        let program = std::env::current_exe().context("cannot find this program")?;
-        let mut child = Command::new(program)
-            .arg("server")
+        let mut command = server_command(&self.folder.data_dir(id), port)?;
+        command
             .args(["--id", &id.to_string(), "--peers", &peers.join(",")])
-            .args(["--client-port", &port.to_string()])
-            .args(["-D", "zookeeper.clientPortAddress=127.0.0.1"])
-            .args(["-D", "zookeeper.4lw.commands.whitelist=*"])
             .args(["-D", &admin_setting(id, self.options.admin_port)?])
             .args(self.tls_settings())
             .args(self.options.arguments())
-            .arg("--data-dir")
-            .arg(self.folder.data_dir(id))
             // Without the allocator's variable, the server would re-execute itself to set it, and
             // `is_running` couldn't read its arguments in the meantime.
             .envs(roo_os::allocator::tunables_variable())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .spawn()
-            .with_context(|| format!("cannot start server {id}"))?;
-        self.forward_output(id, child.stdout.take())?;
-        self.forward_output(id, child.stderr.take())?;
+            .stderr(Stdio::piped());
+        let child = self.supervisor.start(id, &mut command)?;
         let process = state_file::process(child.id());
+        let (output, errors) = (child.stdout.take(), child.stderr.take());
+        self.forward_output(id, output)?;
+        self.forward_output(id, errors)?;
         for server in &mut self.state.servers {
             if server.id == id {
                 server.process = process;
             }
         }
-        self.children.insert(id, child);
         self.folder.save(&self.state)
     }
 
@@ -412,7 +375,7 @@ impl Runner<'_> {
                 Event::Signal(SIGUSR1 | SIGCHLD) => {
                     failed += self.reap()?;
                     self.start_requested();
-                    if self.children.is_empty() && failed > 0 {
+                    if self.supervisor.ids().is_empty() && failed > 0 {
                         self.drain(inbox);
                         self.screen.clear_status();
                         self.screen.print_message("no server is running any more");
@@ -450,12 +413,12 @@ impl Runner<'_> {
         // If a server's process is exiting but hasn't been reaped, keep its start request for
         // later.
         let is_ending = |server: &&Server| {
-            self.children.contains_key(&server.id) && !self.folder.is_running(server)
+            self.supervisor.contains(server.id) && !self.folder.is_running(server)
         };
         let others = self.state.servers.iter().filter(|it| !is_ending(it));
         let ids: Vec<u16> = others.map(|server| server.id).collect();
         for id in ids {
-            if self.folder.take_request(id) && !self.children.contains_key(&id) {
+            if self.folder.take_request(id) && !self.supervisor.contains(id) {
                 self.screen.print_message(&format!("starting server {id}"));
                 if let Err(error) = self.start(id) {
                     self.screen.print_message(&format!("{error:#}"));
@@ -467,13 +430,10 @@ impl Runner<'_> {
     /// Removes servers that have ended. Returns how many of them ended unexpectedly.
     fn reap(&mut self) -> Result<usize> {
         let mut ended: Vec<(u16, ExitStatus)> = Vec::new();
-        for (id, child) in &mut self.children {
-            if let Some(status) = child.try_wait()? {
-                ended.push((*id, status));
-            }
+        for id in self.supervisor.ids() {
+            ended.extend(self.supervisor.reap(id)?.map(|status| (id, status)));
         }
         for (id, status) in &ended {
-            self.children.remove(id);
             let how = status.signal().map_or_else(
                 || format!("exited ({status})"),
                 |signal| format!("was killed by signal {signal}"),
@@ -499,7 +459,7 @@ impl Runner<'_> {
         self.screen.clear_status();
         self.signal_all(Signal::TERM)?;
         let began = Instant::now();
-        while !self.children.is_empty() {
+        while !self.supervisor.ids().is_empty() {
             match inbox.recv_timeout(Duration::from_millis(100)) {
                 Ok(Event::Line(id, line)) => self.screen.print_server_log(id, &line),
                 Ok(Event::Signal(SIGINT | SIGTERM)) => self.signal_all(Signal::KILL)?,
@@ -508,8 +468,10 @@ impl Runner<'_> {
             if began.elapsed() > START_STOP_TIMEOUT {
                 self.signal_all(Signal::KILL)?;
             }
-            self.children
-                .retain(|_, child| !matches!(child.try_wait(), Ok(Some(_))));
+            for id in self.supervisor.ids() {
+                // After an error, the next round tries again.
+                let _ = self.supervisor.reap(id);
+            }
         }
         self.drain(inbox);
         for server in &mut self.state.servers {
@@ -522,10 +484,8 @@ impl Runner<'_> {
     }
 
     fn signal_all(&self, signal: Signal) -> Result<()> {
-        for child in self.children.values() {
-            // These children haven't been waited for, so the system cannot have reused their ids.
-            let pid = i32::try_from(child.id()).context("a number of a process")?;
-            state_file::signal(pid, signal)?;
+        for id in self.supervisor.ids() {
+            self.supervisor.signal(id, signal)?;
         }
         Ok(())
     }

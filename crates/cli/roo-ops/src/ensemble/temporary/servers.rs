@@ -1,5 +1,4 @@
-//! Starts, stops and polls the child processes that run temporary servers for tests, and manages
-//! their ports and their temporary directory.
+//! The temporary servers for tests: their settings, ports, directory and faults.
 
 use std::fs::Permissions;
 use std::io::{self, PipeWriter};
@@ -16,19 +15,16 @@ use roo_status::probe::ProbedStatus;
 use roo_status::status::Role;
 use rustix::process::Signal;
 use tempfile::TempDir;
-use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 use crate::ensemble::options::{ServerOptions, port_of};
-use crate::ensemble::state_file;
-use crate::ensemble::up::share_secret;
+use crate::ensemble::supervisor::{Supervisor, server_command, share_secret};
 use crate::servers::FourLetterClient;
 
 /// The settings that differ from a server's defaults.
-const SETTINGS: [&str; 13] = [
-    "clientPortAddress=127.0.0.1",
+const SETTINGS: [&str; 11] = [
     "forceSync=no",
     "preAllocSize=1024",
     "ioThreads=2",
@@ -41,7 +37,6 @@ const SETTINGS: [&str; 13] = [
     "maxClientCnxns=0",
     "extendedTypesEnabled=true",
     "znode.container.checkIntervalMs=100",
-    "4lw.commands.whitelist=*",
 ];
 
 /// The time between two queries of a server that isn't ready.
@@ -53,6 +48,7 @@ const CLEANER_SCRIPT: &str = r#"while read -r line; do :; done; rm -rf -- "$1""#
 /// All servers, whether they run or not.
 pub(super) struct Servers {
     list: Vec<Server>,
+    supervisor: Supervisor,
     dir: TempDir,
     /// The arguments that all servers have in common.
     arguments: Vec<String>,
@@ -70,13 +66,7 @@ struct Server {
     client: Port,
     peer: Port,
     admin: Option<Port>,
-    process: Option<Process>,
-}
-
-struct Process {
-    child: Child,
-    /// The server exits when its stdin is closed, which also happens if the supervisor is killed.
-    input: Option<ChildStdin>,
+    /// The fault of the server's latest process.
     fault: Option<Fault>,
 }
 
@@ -132,7 +122,7 @@ impl Servers {
                 client: port(0)?,
                 peer: port(options.peer_port.unwrap_or(0))?,
                 admin: options.admin_port.map(port).transpose()?,
-                process: None,
+                fault: None,
             })
         };
         let list: Vec<Server> = (1..=count).map(server).collect::<Result<_>>()?;
@@ -166,6 +156,7 @@ impl Servers {
         arguments.extend(options.arguments());
         let mut servers = Self {
             list,
+            supervisor: Supervisor::default(),
             dir,
             arguments,
             cleaner: cleaner.ok(),
@@ -224,54 +215,45 @@ impl Servers {
         Some(format!("http://{}", port.address()))
     }
 
-    /// Starts a server, unless it's running, in its own process group so that ctrl-C doesn't reach
-    /// it.
+    /// Starts a server, unless it's running.
     pub(super) fn start(&mut self, id: u16) -> Result<()> {
         let index = self.index(id)?;
         let server = &self.list[index];
-        if server.process.is_some() {
+        if self.supervisor.contains(id) {
             return Ok(());
         }
         let admin = server.admin.as_ref();
-        let program = std::env::current_exe().context("cannot find this program")?;
-        let mut child = Command::new(program)
-            .args(["server", "--supervised"])
+        let mut command = server_command(&self.data_dir(id), server.client.number)?;
+        command
+            .arg("--supervised")
             .args((self.list.len() > 1).then(|| format!("--id={id}")))
-            .arg(format!("--client-port={}", server.client.number))
             .args(admin.map(|port| format!("--admin-port={}", port.number)))
             .args(&self.arguments)
-            .arg("--data-dir")
-            .arg(self.data_dir(id))
             // A test's server must not inherit systemd's socket or the user's log format.
             .env_remove("NOTIFY_SOCKET")
             .env_remove("ROO_LOG_FORMAT")
+            // The server exits when its stdin is closed, which also happens if this process is killed.
             .stdin(Stdio::piped())
-            .stdout(self.cleaner_input.try_clone()?)
-            .process_group(0)
-            .spawn()
-            .with_context(|| format!("cannot start server {id}"))?;
-        self.list[index].process = Some(Process {
-            input: child.stdin.take(),
-            fault: None,
-            child,
-        });
+            .stdout(self.cleaner_input.try_clone()?);
+        self.supervisor.start(id, &mut command)?;
+        self.list[index].fault = None;
         Ok(())
     }
 
     /// Forgets a server's process if it has exited unexpectedly. A process that has just been
     /// killed may still exist, so this waits until it either exits or answers a probe.
     pub(super) async fn reap(&mut self, id: u16) -> Result<()> {
-        let index = self.index(id)?;
-        while let Some(process) = &mut self.list[index].process {
-            if process.child.try_wait()?.is_some() {
-                self.list[index].process = None;
-            } else if self.probe(id).await.is_some() {
-                break;
-            } else {
-                sleep(POLL_INTERVAL).await;
-            }
+        while self.is_alive(id)? && self.probe(id).await.is_none() {
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Whether a server's process exists. Reaps it if it has exited.
+    fn is_alive(&mut self, id: u16) -> Result<bool> {
+        self.index(id)?;
+        self.supervisor.reap(id)?;
+        Ok(self.supervisor.contains(id))
     }
 
     /// Sends a signal to a server, if it's running, and waits until it has ended.
@@ -279,40 +261,29 @@ impl Servers {
         if signal != Signal::KILL {
             self.set_fault(id, None).await?;
         }
-        let index = self.index(id)?;
-        if let Some(process) = &mut self.list[index].process {
-            // A child has an id until it has been waited for, so no other process can have it.
-            if let Some(pid) = process.child.id() {
-                state_file::signal(pid.cast_signed(), signal)?;
-            }
-            process.child.wait().await?;
+        self.supervisor.signal(id, signal)?;
+        while self.is_alive(id)? {
+            sleep(POLL_INTERVAL).await;
         }
-        self.list[index].process = None;
         Ok(())
     }
 
     /// Replaces a server's fault, if it's running. A partition has begun when the server has noticed it.
     pub(super) async fn set_fault(&mut self, id: u16, fault: Option<Fault>) -> Result<()> {
         let index = self.index(id)?;
-        let Some(process) = self.list[index]
-            .process
-            .as_mut()
-            .filter(|it| it.fault != fault)
-        else {
+        if !self.supervisor.contains(id) || self.list[index].fault == fault {
             return Ok(());
-        };
-        process.fault = fault;
-        let is_partitioned = fault == Some(Fault::Partitioned);
-        if let (Some(pid), Some(input)) = (process.child.id(), &mut process.input) {
-            let signal = if fault == Some(Fault::Frozen) {
-                Signal::STOP
-            } else {
-                Signal::CONT
-            };
-            state_file::signal(pid.cast_signed(), signal)?;
-            let line = if is_partitioned { super::PARTITION } else { "" };
-            input.write_all(format!("{line}\n").as_bytes()).await?;
         }
+        self.list[index].fault = fault;
+        let is_partitioned = fault == Some(Fault::Partitioned);
+        let signal = if fault == Some(Fault::Frozen) {
+            Signal::STOP
+        } else {
+            Signal::CONT
+        };
+        self.supervisor.signal(id, signal)?;
+        let line = if is_partitioned { super::PARTITION } else { "" };
+        self.supervisor.send_line(id, line)?;
         while is_partitioned && self.probe(id).await.is_some_and(|it| it.is_serving()) {
             sleep(POLL_INTERVAL).await;
         }
@@ -322,8 +293,7 @@ impl Servers {
     /// Whether the server with this client address is frozen or partitioned.
     pub(super) fn has_fault_at(&self, address: SocketAddr) -> bool {
         self.list.iter().any(|it| {
-            it.client.address() == address
-                && it.process.as_ref().is_some_and(|it| it.fault.is_some())
+            it.client.address() == address && it.fault.is_some() && self.supervisor.contains(it.id)
         })
     }
 
@@ -339,22 +309,15 @@ impl Servers {
     /// # Errors
     /// If a server has exited unexpectedly, with its exit code. Each exit is reported only once.
     pub(super) fn running(&mut self) -> Result<Vec<u16>> {
-        let mut running = Vec::new();
-        for server in &mut self.list {
-            let Some(process) = &mut server.process else {
-                continue;
-            };
-            if let Some(status) = process.child.try_wait()? {
-                server.process = None;
+        for id in self.supervisor.ids() {
+            if let Some(status) = self.supervisor.reap(id)? {
                 let code = status.code().and_then(|code| u8::try_from(code).ok());
                 let exit = code.filter(|code| *code != 0);
-                let id = server.id;
                 let text = format!("server {id} has exited ({status}); its log is on stderr");
                 bail!(Failure::new(exit.map_or(Exit::Failed, Exit::Code), text));
             }
-            running.push(server.id);
         }
-        Ok(running)
+        Ok(self.supervisor.ids())
     }
 
     async fn probe(&self, id: u16) -> Option<ProbedStatus> {
