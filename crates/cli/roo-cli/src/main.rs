@@ -184,7 +184,9 @@ fn main() -> ExitCode {
     }
     match run(&args) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.formatted(wants_json(&args)).report("roo: "),
+        Err(failure) => Output::new(wants_json(&args))
+            .format_failure(failure)
+            .report("roo: "),
     }
 }
 
@@ -249,7 +251,7 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
             shell::run_extra(
                 extra,
                 connect.unwrap_or_default().merge(&global),
-                out.is_json(),
+                Output::for_shell(arguments.json),
             )
         }
         Some(Command::Coordination(command)) => coordination::run(command, &global),

@@ -33,7 +33,7 @@ impl Output {
     }
 
     /// A buffered output that passes data to pipes and files unchanged, as zkCli does.
-    pub(crate) fn for_shell(json: bool) -> Self {
+    pub fn for_shell(json: bool) -> Self {
         let terminal = io::stdout().is_terminal();
         let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -50,6 +50,18 @@ impl Output {
     /// Whether results are JSON.
     pub const fn is_json(&self) -> bool {
         self.json
+    }
+
+    /// With `--json`, turns a failure into an object with the message and the exit code.
+    pub fn format_failure(&self, failure: Failure) -> Failure {
+        if !self.json || failure.is_json || failure.text.is_empty() {
+            return failure;
+        }
+        let object = serde_json::json!({ "error": failure.text, "exit": failure.exit.code() });
+        Failure {
+            is_json: true,
+            ..Failure::new(failure.exit, escape_json(&object.to_string()))
+        }
     }
 
     /// Writes one result as a line of text or of JSON.

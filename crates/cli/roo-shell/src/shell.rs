@@ -74,9 +74,9 @@ enum Flow {
 }
 
 impl Shell {
-    fn new(arguments: ConnectArguments, json: bool) -> Self {
+    fn new(arguments: ConnectArguments, out: Output) -> Self {
         Self {
-            out: Output::for_shell(json),
+            out,
             events: Events::new(),
             arguments,
             client: None,
@@ -90,8 +90,8 @@ impl Shell {
     }
 
     /// A shell for scripts that were written for zkCli and depend on its messages.
-    fn for_zkcli(arguments: ConnectArguments, json: bool) -> Self {
-        let mut shell = Self::new(arguments, json);
+    fn for_zkcli(arguments: ConnectArguments, out: Output) -> Self {
+        let mut shell = Self::new(arguments, out);
         shell.for_zkcli = true;
         shell
     }
@@ -207,7 +207,7 @@ impl Shell {
         let is_known = table::find(name).is_some() || extra::is_command(name);
         self.out.json |= is_known && rest.iter().any(|word| word == "--json");
         let result = self.dispatch(name, rest, words).await;
-        let result = result.map_err(|failure| failure.formatted(self.out.json));
+        let result = result.map_err(|failure| self.out.format_failure(failure));
         self.out.json = json;
         result
     }

@@ -220,18 +220,6 @@ impl Failure {
         }
         ExitCode::from(self.exit.code())
     }
-
-    /// With `--json`, the failure as an object with the message and the exit code.
-    pub fn formatted(self, json: bool) -> Self {
-        if !json || self.is_json || self.text.is_empty() {
-            return self;
-        }
-        let object = serde_json::json!({ "error": self.text, "exit": self.exit.code() });
-        Self {
-            is_json: true,
-            ..Self::new(self.exit, escape_json(&object.to_string()))
-        }
-    }
 }
 
 /// Commands that read files use `anyhow`. This keeps a wrapped `Failure` as it is, and otherwise

@@ -52,11 +52,10 @@ fn default_id() -> String {
 }
 
 /// Prints who holds the lock, election or semaphore at a path, and then who waits, in order.
-pub(super) async fn list(client: &Client, path: &str, json: bool) -> Result<()> {
+pub(super) async fn list(client: &Client, path: &str, out: &mut Output) -> Result<()> {
     let queue = LockState::of(read(client, path).await?);
     let holders = queue.holders.iter().map(|entry| (entry, true));
     let all = holders.chain(queue.waiting.iter().map(|entry| (entry, false)));
-    let mut out = Output::new(json);
     for (entry, holds) in all {
         let mode = queue.mode(entry);
         let state = match (mode, holds) {

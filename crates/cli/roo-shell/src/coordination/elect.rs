@@ -13,6 +13,7 @@ use super::program;
 use super::supervisor::{self, Outcome, Supervisor};
 use crate::connect::ConnectArguments;
 use crate::failure::{Exit, Failure, Result, exit_with};
+use crate::output::Output;
 use crate::signals::Signals;
 use crate::terminal;
 
@@ -136,7 +137,7 @@ async fn list_or_revoke(client: &Client, arguments: &ElectArguments) -> Result<(
     let path = &arguments.contender.path;
     let latch = Latch::new(client, path, &arguments.contender.id);
     if arguments.contender.list {
-        return contender::list(client, path, arguments.contender.json).await;
+        return contender::list(client, path, &mut Output::new(arguments.contender.json)).await;
     }
     let Some(leader) = latch.leader().await? else {
         let text = format!("elect {}: there is no leader", path.escape_debug());

@@ -10,6 +10,7 @@ use super::program;
 use super::supervisor::{self, Supervisor};
 use crate::connect::ConnectArguments;
 use crate::failure::{Exit, Failure, Result, exit_with};
+use crate::output::Output;
 use crate::signals::Signals;
 
 pub(super) async fn run(
@@ -33,7 +34,7 @@ async fn run_with_lock(
 ) -> Result<()> {
     let path = &arguments.path;
     if arguments.list {
-        return contender::list(client, path, arguments.json).await;
+        return contender::list(client, path, &mut Output::new(arguments.json)).await;
     }
     let label = format!("lock {}", path.escape_debug());
     let may_wait = !supervisor::is_zero_timeout(arguments.timeout);

@@ -13,6 +13,7 @@ use super::table::Spec;
 use super::{Flow, Parsing, Shell, interactive, table};
 use crate::connect::{ConnectArguments, SecurityArguments, block_on};
 use crate::failure::{Exit, Failure, Result, exit_with};
+use crate::output::Output;
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -399,17 +400,17 @@ fn parse_connect_option<'w>(
 impl Request {
     /// Runs the command or the shell.
     pub fn run(self) -> Result<()> {
-        let (connect, json) = (self.connect, self.json);
+        let (connect, out) = (self.connect, Output::for_shell(self.json));
         let once = |mut shell: Shell, words: Vec<String>| {
             block_on(shell.run_in_session(async |shell| shell.command(&words).await))
         };
         match self.mode {
             Mode::Invalid(failure) => Err(failure),
-            Mode::OneShot(words) => once(Shell::new(connect, json), words),
+            Mode::OneShot(words) => once(Shell::new(connect, out), words),
             Mode::Shell(Some(words), parsing) => {
                 let shell = Shell {
                     parsing,
-                    ..Shell::for_zkcli(connect, json)
+                    ..Shell::for_zkcli(connect, out)
                 };
                 once(shell, words).or_else(|failure| {
                     let code = zkcli_code(failure.exit);
@@ -417,7 +418,7 @@ impl Request {
                     exit_with(code)
                 })
             }
-            Mode::Shell(None, parsing) => block_on(interactive::run(connect, json, parsing)),
+            Mode::Shell(None, parsing) => block_on(interactive::run(connect, out, parsing)),
         }
     }
 }
@@ -433,8 +434,8 @@ pub(super) const fn zkcli_code(exit: Exit) -> u8 {
 }
 
 /// Runs one of our additional commands.
-pub fn run_extra(extra: Extra, connect: ConnectArguments, json: bool) -> Result<()> {
-    block_on(Shell::new(connect, json).run_in_session(async |shell| {
+pub fn run_extra(extra: Extra, connect: ConnectArguments, out: Output) -> Result<()> {
+    block_on(Shell::new(connect, out).run_in_session(async |shell| {
         extra::run(shell, extra).await?;
         Ok(Flow::Continue)
     }))
@@ -448,7 +449,7 @@ impl Shell {
     ) -> Result<()> {
         let result = match self.connect().await {
             Ok(()) => self.unless_interrupted(work).await,
-            Err(failure) => Err(failure.formatted(self.out.json)),
+            Err(failure) => Err(self.out.format_failure(failure)),
         };
         let flushed = self.out.flush();
         self.close().await;

@@ -19,6 +19,7 @@ use super::entry::zkcli_code;
 use super::{Flow, Parsing, Shell};
 use crate::connect::ConnectArguments;
 use crate::failure::{Failure, Result, exit_with};
+use crate::output::Output;
 use crate::terminal::escape_multiline;
 use completion::LineHelper;
 
@@ -36,16 +37,16 @@ enum Input {
 }
 
 /// Runs all lines of the input; the exit code is that of the last one.
-pub(super) async fn run(connect: ConnectArguments, json: bool, parsing: Parsing) -> Result<()> {
+pub(super) async fn run(connect: ConnectArguments, out: Output, parsing: Parsing) -> Result<()> {
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let (mut shell, code);
     if is_terminal {
-        shell = Shell::new(connect, json);
+        shell = Shell::new(connect, out);
         shell.parsing = parsing;
         shell.current_node = matches!(parsing, Parsing::Checked).then(|| "/".into());
         code = run_on_terminal(&mut shell).await?;
     } else {
-        shell = Shell::for_zkcli(connect, json);
+        shell = Shell::for_zkcli(connect, out);
         shell.parsing = parsing;
         code = run_script(&mut shell).await?;
     }
