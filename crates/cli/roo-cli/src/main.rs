@@ -25,7 +25,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::Context;
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
@@ -283,8 +282,8 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         command if global.is_given() => Err(misplaced_options_error(command.is_some())),
         None => print_help(),
         Some(Command::Server(arguments)) => server::run(&arguments),
-        Some(Command::Init(arguments)) => Ok(setup::init(arguments, out)?),
-        Some(Command::Join(arguments)) => Ok(setup::join(&arguments, out)?),
+        Some(Command::Init(arguments)) => setup::init(arguments, out),
+        Some(Command::Join(arguments)) => setup::join(&arguments, out),
         Some(Command::Recover(arguments)) => recover::run(arguments, out),
         Some(Command::Cert(arguments)) => cert::run(&arguments, out),
         Some(Command::Log(arguments)) => files::logs(&arguments),
@@ -342,8 +341,10 @@ fn print_completions(shell: Shell, out: &mut Output) -> Result<()> {
 
 fn write_manual(dir: &Path) -> Result<()> {
     let written = clap_mangen::generate_to(command(), dir);
-    written.with_context(|| format!("cannot write manual pages to {}", dir.display()))?;
-    Ok(())
+    written.map_err(Failure::context(format!(
+        "cannot write manual pages to {}",
+        dir.display()
+    )))
 }
 
 #[cfg(test)]

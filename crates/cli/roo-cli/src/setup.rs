@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, thread};
 
-use anyhow::{Context as _, Result, ensure};
 use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_ops::setup::{self, HostArguments, InitArguments, JoinArguments};
 use roo_os::process::own_program;
+use roo_shell::failure::{Failure, Result};
 use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_store::disk::OsDisk;
@@ -34,13 +34,15 @@ pub(crate) fn join(arguments: &JoinArguments, out: &mut Output) -> Result<()> {
     setup::join(arguments)?;
     if arguments.token.is_some() && !arguments.host.service {
         // Every user of this machine can read the arguments of a running server.
-        let mut again = Command::new(own_program()?);
+        let mut again =
+            Command::new(own_program().map_err(Failure::context("cannot find this program"))?);
         again
             .arg0("roo")
             .args(["join", "--dir"])
             .arg(arguments.host.dir().0)
             .args(out.is_json().then_some("--json"));
-        return Err(again.exec()).context("cannot start the server");
+        let error = again.exec();
+        return Err(Failure::failed(format!("cannot start the server: {error}")));
     }
     start(&arguments.host, None, out)
 }
@@ -52,15 +54,19 @@ fn prepare_process(host: &HostArguments) -> Result<()> {
         server::configure_allocator();
         return Ok(());
     }
-    ensure!(geteuid().is_root(), "--service needs root: use sudo");
-    run("systemctl", &["cat", SERVICE])
-        .context("--service needs the unit from RooKeeper's package")?;
+    if !geteuid().is_root() {
+        return Err(Failure::failed("--service needs root: use sudo"));
+    }
+    run("systemctl", &["cat", SERVICE]).map_err(Failure::context(
+        "--service needs the unit from RooKeeper's package",
+    ))?;
     let is_running =
         !Path::new(DROP_IN).exists() && run("systemctl", &["is-active", SERVICE]).is_ok();
-    ensure!(
-        !is_running || is_packaged_server_unused(),
-        "the service runs a server with other data; to replace it, first run `systemctl stop {SERVICE}`"
-    );
+    if is_running && !is_packaged_server_unused() {
+        return Err(Failure::failed(format!(
+            "the service runs a server with other data; to replace it, first run `systemctl stop {SERVICE}`"
+        )));
+    }
     Ok(())
 }
 
@@ -84,7 +90,7 @@ fn start(host: &HostArguments, token_file: Option<PathBuf>, out: &mut Output) ->
     let dir = host.dir();
     if host.service {
         start_service(&dir)?;
-        return Ok(setup::finish(&dir, token_file.as_deref(), out)?);
+        return setup::finish(&dir, token_file.as_deref(), out);
     }
     let arguments = ServerArguments::for_file(&dir.path(CONFIG), Vec::new(), out.is_json());
     let mut out = Output::new(out.is_json());
@@ -94,12 +100,16 @@ fn start(host: &HostArguments, token_file: Option<PathBuf>, out: &mut Output) ->
             if let Err(failure) = setup::finish(&dir, token_file.as_deref(), &mut out) {
                 terminal::print_stderr(format_args!("roo: {failure}"));
             }
-        })?;
-    Ok(server::run(&arguments)?)
+        })
+        .map_err(Failure::context("cannot start a thread"))?;
+    server::run(&arguments)
 }
 
 fn start_service(dir: &HostDir) -> Result<()> {
-    let (program, dir) = (std::env::current_exe()?, dir.0.display().to_string());
+    let (program, dir) = (
+        std::env::current_exe().map_err(Failure::context("cannot find this program"))?,
+        dir.0.display().to_string(),
+    );
     run("chown", &["-R", &format!("{SERVICE}:"), &dir])?;
     let text = format!("[Service]\nExecStart=\nExecStart=\"{}\" server \"{dir}/{CONFIG}\"\nReadWritePaths=\"{dir}\"\n", program.display()).replace('%', "%%");
     if !fs::read_to_string(DROP_IN).is_ok_and(|old| old == text) {
@@ -108,7 +118,7 @@ fn start_service(dir: &HostDir) -> Result<()> {
             .parent()
             .map_or(Ok(()), fs::create_dir_all)
             .and_then(|()| fs::write(DROP_IN, text));
-        written.with_context(|| format!("cannot write {DROP_IN}"))?;
+        written.map_err(Failure::context(format!("cannot write {DROP_IN}")))?;
     }
     run("systemctl", &["daemon-reload"])?;
     run("systemctl", &["enable", "--now", SERVICE])
@@ -118,12 +128,13 @@ fn run(program: &str, arguments: &[&str]) -> Result<()> {
     let output = Command::new(program)
         .args(arguments)
         .output()
-        .with_context(|| format!("cannot run {program}"))?;
-    ensure!(
-        output.status.success(),
-        "{program} {} failed: {}",
-        arguments.join(" "),
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
+        .map_err(Failure::context(format!("cannot run {program}")))?;
+    if !output.status.success() {
+        return Err(Failure::failed(format!(
+            "{program} {} failed: {}",
+            arguments.join(" "),
+            String::from_utf8_lossy(&output.stderr).trim()
+        )));
+    }
     Ok(())
 }

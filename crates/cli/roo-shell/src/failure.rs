@@ -115,6 +115,11 @@ impl Failure {
         Self::new(Exit::Failed, text)
     }
 
+    /// For `map_err`: a failure with [`Exit::Failed`] that says what has failed, and then why.
+    pub fn context<E: fmt::Display>(what: impl fmt::Display) -> impl FnOnce(E) -> Self {
+        move |error| Self::failed(format!("{what}: {error}"))
+    }
+
     /// A failure with [`Exit::Usage`].
     pub fn usage(text: impl Into<String>) -> Self {
         Self::new(Exit::Usage, text)

@@ -3,7 +3,6 @@
 use std::process::Command;
 use std::{env, fs};
 
-use anyhow::Context as _;
 use clap::Args;
 use roo_client::Revision;
 use serde_json::json;
@@ -24,8 +23,8 @@ pub(super) async fn run(shell: &mut Shell, EditArguments { path }: &EditArgument
     let client = shell.client()?;
     let node = client.get(path).await.map_err(node_failure)?;
     let mut file = tempfile::NamedTempFile::with_prefix("roo-edit-")
-        .context("cannot create a temporary file")?;
-    fs::write(&file, &node.data).context("cannot write a temporary file")?;
+        .map_err(Failure::context("cannot create a temporary file"))?;
+    fs::write(&file, &node.data).map_err(Failure::context("cannot write a temporary file"))?;
     let editor = ["VISUAL", "EDITOR"]
         .into_iter()
         .flat_map(env::var)
@@ -43,7 +42,7 @@ pub(super) async fn run(shell: &mut Shell, EditArguments { path }: &EditArgument
             "the editor `{editor}` failed, so {path} is unchanged; set EDITOR to use another one"
         )));
     }
-    let mut data = fs::read(&file).context("cannot read the edited file")?;
+    let mut data = fs::read(&file).map_err(Failure::context("cannot read the edited file"))?;
     // Editors add a line break to the last line.
     data.pop_if(|last| *last == b'\n' && !node.data.ends_with(b"\n"));
     let is_changed = data != node.data;
