@@ -147,12 +147,20 @@ pub(crate) fn interop(arguments: &[impl AsRef<str>]) -> Result<()> {
 fn measure(arguments: &[String]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     build::programs(Features::Default)?;
-    if std::env::var_os("ROO").is_some() {
-        return build::run_built("performance", &arguments, &[]);
+    let [roo, null_server] = ["roo", "null-server"].map(|name| build::program("dist", name));
+    let mut variables = Vec::new();
+    if std::env::var_os("ROO").is_none() {
+        run("cargo", build::DIST, &[])?;
+        variables.push(("ROO", release::text(&roo)?));
     }
-    run("cargo", build::DIST, &[])?;
-    let program = build::program("dist", "roo");
-    let variables = [("ROO", release::text(&program)?)];
+    if arguments.first() == Some(&"bench") {
+        run(
+            "cargo",
+            &["build", "--profile=dist", "--package=null-server"],
+            &[],
+        )?;
+        variables.push(("NULL_SERVER", release::text(&null_server)?));
+    }
     build::run_built("performance", &arguments, &variables)
 }
 

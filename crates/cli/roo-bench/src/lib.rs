@@ -1,5 +1,4 @@
-//! `roo bench`: a load generator for any ZooKeeper server, and a null server to measure the load
-//! generator's own limit.
+//! `roo bench`: a load generator for any ZooKeeper server.
 //!
 //! The generator must not be the bottleneck. It uses few threads and non-blocking sockets, encodes
 //! each request once and then only patches it, and reads only the headers of replies. So it checks
@@ -21,13 +20,11 @@
 //! - `setup`: creates and deletes the nodes of a run
 //! - `clock` and `process`: time, CPU and memory
 //! - `tally`, `timeline` and `report`: the results
-//! - `null_server`: a server that only sends fixed replies
 
 use std::fmt;
-use std::io::{BufRead as _, BufReader, Write};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::io::Write;
+use std::net::ToSocketAddrs as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -53,7 +50,6 @@ mod clock;
 mod connection;
 mod fanout;
 mod keys;
-mod null_server;
 mod options;
 mod process;
 mod report;
@@ -87,24 +83,6 @@ impl fmt::Display for StartError {
     }
 }
 
-/// Runs a null server on a port of 127.0.0.1 until the process ends, and writes its address to
-/// `out`.
-///
-/// # Errors
-/// If the port can't be bound or a socket fails.
-pub fn serve_null(args: &BenchArgs, port: u16, out: &mut dyn Write) -> Result<()> {
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let sizes = null_server::ReplySizes {
-        value_size: args.value_size,
-        children: args.children.unwrap_or(10),
-        multi_ops: args.multi_ops,
-    };
-    let server = null_server::NullServer::bind(address, sizes, args.null_log.as_deref())?;
-    writeln!(out, "{NULL_SERVER_BANNER}{}", server.local_addr()?)?;
-    out.flush()?;
-    server.serve()
-}
-
 /// Runs the workloads against `args.servers`, which must not be empty, and writes their results to
 /// `out`. Returns whether a request has failed.
 ///
@@ -117,10 +95,7 @@ pub fn run(args: BenchArgs, tls: Option<Arc<ClientTls>>, mut out: &mut dyn Write
     }
     let mut failed = false;
     for &workload in &bench.args.workloads {
-        let mut report = bench.measure(workload).with_context(|| workload.name())?;
-        if bench.args.beside_null && workload.runs_on_null_server() {
-            report.null = Some(bench.measure_null(workload)?.compare_with(&report));
-        }
+        let report = bench.measure(workload).with_context(|| workload.name())?;
         failed |= report.has_errors();
         if bench.args.json {
             writeln!(out, "{}", serde_json::to_string(&report)?)?;
@@ -139,7 +114,6 @@ const SESSIONS_DEFAULT: u64 = 1_000;
 const SECONDS_DEFAULT: f64 = 5.0;
 /// The largest accepted `--value-size`, in bytes.
 const VALUE_SIZE_MAX: usize = 64 << 20;
-const NULL_SERVER_BANNER: &str = "null server on ";
 /// A duration in seconds that means "no time limit", but doesn't overflow when added to the clock.
 const FOREVER_S: f64 = 1e6;
 
@@ -279,45 +253,6 @@ impl Bench {
         }
         pool.close();
         Ok(report)
-    }
-
-    /// Runs the same load against a null server.
-    fn measure_null(&self, workload: Workload) -> Result<Report> {
-        let children = self.args.children;
-        let children = children.unwrap_or_else(|| workload.children_default());
-        let mut child = Command::new(std::env::current_exe().context("find this program")?)
-            .args(["bench", "--null-server", "0"])
-            .args(["--value-size", &self.args.value_size.to_string()])
-            .args(["--children", &children.to_string()])
-            .args(["--multi-ops", &self.args.multi_ops.to_string()])
-            .stdout(Stdio::piped())
-            .spawn()
-            .context("start a null server")?;
-        let measured = || -> Result<Report> {
-            let mut line = String::new();
-            let stdout = child
-                .stdout
-                .as_mut()
-                .context("the output of a null server")?;
-            BufReader::new(stdout).read_line(&mut line)?;
-            let address = line.trim().strip_prefix(NULL_SERVER_BANNER);
-            let args = BenchArgs {
-                servers: vec![
-                    address
-                        .context("the null server printed no address")?
-                        .to_owned(),
-                ],
-                server_pid: vec![child.id()],
-                samples: None,
-
-                ..self.args.clone()
-            };
-            Self::new(args, None)?.measure(workload)
-        }();
-        // The null server runs until it's killed.
-        child.kill().context("end a null server")?;
-        child.wait().context("end a null server")?;
-        measured.context("beside a null server")
     }
 
     /// Runs the workers on their threads while this thread samples the server's resource usage.

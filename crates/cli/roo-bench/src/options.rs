@@ -86,21 +86,12 @@ pub struct BenchArgs {
     /// Include latency over time in the JSON
     #[arg(long, requires = "json")]
     pub(super) timeline: bool,
-    /// Run the same load against a null server too, and compare
-    #[arg(long, conflicts_with = "rate")]
-    pub(super) beside_null: bool,
     /// Keep the znodes after the run (fill always does)
     #[arg(long)]
     pub(super) keep: bool,
     /// Print one JSON object per workload
     #[arg(long)]
     pub(super) json: bool,
-    /// Run a null server on this port, which sends fixed replies: the upper limit for any server
-    #[arg(long, value_name = "PORT")]
-    pub null_server: Option<u16>,
-    /// Make the null server append writes to this new file, and sync it before it replies
-    #[arg(long, value_name = "FILE", requires = "null_server")]
-    pub(super) null_log: Option<PathBuf>,
 }
 
 impl BenchArgs {

@@ -46,19 +46,6 @@ pub(super) struct Report {
     pub(super) instants: BTreeMap<&'static str, f64>,
     /// Latency over the time of the run, if requested.
     pub(super) timeline: Option<Vec<Slice>>,
-    pub(super) null: Option<NullComparison>,
-}
-
-/// Compares a run with the same load on a null server, which only sends fixed replies and so shows
-/// the limit of the sockets and the load generator.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct NullComparison {
-    /// The null server's requests per second under the same load.
-    pub(super) per_second: f64,
-    /// The measured server's throughput as a fraction of the null server's.
-    pub(super) part: f64,
-    /// CPU usage of the load generator, in cores.
-    pub(super) generator_cores: f64,
 }
 
 /// Latencies in microseconds.
@@ -132,23 +119,12 @@ impl Report {
             extra: BTreeMap::new(),
             instants: BTreeMap::new(),
             timeline: tally.timeline.as_ref().map(Timeline::slices),
-            null: None,
         }
     }
 
     /// Whether there were any errors.
     pub(super) fn has_errors(&self) -> bool {
         !self.errors.is_empty() || self.disconnects > 0
-    }
-
-    /// Compares `self`, the run on a null server, with `measured`, a real server's run under the
-    /// same load.
-    pub(super) fn compare_with(&self, measured: &Self) -> NullComparison {
-        NullComparison {
-            per_second: self.per_second,
-            part: measured.per_second / self.per_second.max(1e-9),
-            generator_cores: measured.generator_cpu_seconds / measured.seconds,
-        }
     }
 
     pub(super) fn write_table_head(out: &mut impl Write) -> io::Result<()> {
@@ -219,16 +195,6 @@ impl Report {
         for (name, value) in &self.extra {
             let decimals = usize::from(value.fract() != 0.0);
             writeln!(out, "    {name}: {value:.decimals$}")?;
-        }
-        if let Some(null) = self.null {
-            writeln!(
-                out,
-                "    null server: {:.0} req/s; this server reaches {:.0} % of that, with the load \
-                 generator using {:.1} cores",
-                null.per_second,
-                100.0 * null.part,
-                null.generator_cores
-            )?;
         }
         Ok(())
     }

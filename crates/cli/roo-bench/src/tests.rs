@@ -1,6 +1,7 @@
-//! Tests the load generator with its null server, and its encoding with known frames.
+//! Tests the load generator with the null server, and its encoding with known frames.
 
-use super::null_server::{NullServer, ReplySizes};
+use null_server::{NullServer, ReplySizes};
+
 use super::wire::{Deframer, Mode, ReplyHead, Template, Watch, op};
 use super::*;
 
@@ -14,7 +15,7 @@ fn null_server_with(log: Option<&Path>) -> String {
         children: 10,
         multi_ops: 2,
     };
-    let server = NullServer::bind(SocketAddr::from(([127, 0, 0, 1], 0)), sizes, log).unwrap();
+    let server = NullServer::bind(([127, 0, 0, 1], 0).into(), sizes, log).unwrap();
     let address = server.local_addr().unwrap().to_string();
     std::thread::spawn(|| server.serve());
     address

@@ -143,6 +143,7 @@ impl Workload {
     }
 
     /// Whether the null server supports the workload; it sends no watch events.
+    #[cfg(test)]
     pub(super) fn runs_on_null_server(self) -> bool {
         !self.mix(0).is_empty()
     }

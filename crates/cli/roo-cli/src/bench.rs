@@ -10,9 +10,6 @@ use roo_shell::terminal::Stdout;
 /// Runs the workloads and prints their results. `global` has the connection options that precede
 /// the subcommand.
 pub(crate) fn run(mut args: BenchArgs, global: &ConnectArguments) -> Result<(), Failure> {
-    if let Some(port) = args.null_server {
-        roo_bench::serve_null(&args, port, &mut Stdout)?;
-    }
     if args.servers.is_empty() {
         args.servers = global.addresses()?;
     }

@@ -110,7 +110,11 @@ impl Server {
         let program = match kind {
             Kind::Apache => PathBuf::from("java"),
             Kind::Roo => std::path::absolute(&args.roo)?,
-            Kind::Null | Kind::Floor => std::path::absolute(args.generator())?,
+            Kind::Null | Kind::Floor => {
+                // `cargo xtask bench` sets the variable.
+                let program = std::env::var_os("NULL_SERVER");
+                std::path::absolute(program.unwrap_or_else(|| "target/dist/null-server".into()))?
+            }
             Kind::Baseline => {
                 std::path::absolute(args.baseline.as_ref().context("no --baseline")?)?
             }
@@ -237,13 +241,9 @@ impl Server {
                 .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
                 .arg(member.config_file()),
             Kind::Roo | Kind::Baseline => command.arg("server").arg(member.config_file()),
-            Kind::Null => command
-                .args(["bench", "--null-server"])
-                .arg(member.address().port().to_string()),
+            Kind::Null => command.arg(member.address().port().to_string()),
             Kind::Floor => command
-                .args(["bench", "--null-server"])
                 .arg(member.address().port().to_string())
-                .arg("--null-log")
                 .arg(member.data_dir().join("log")),
             Kind::Etcd => {
                 let client = format!("http://{}", member.address());

@@ -6,6 +6,9 @@
 //!
 //! With a log file, the server also shows the minimum cost of durable writes: it appends each write
 //! request to the file, and syncs the file once for all clients before it replies.
+//!
+//! It's a crate of its own because it must be optimised, unlike the rest of `tests/performance`.
+//! Its tests are in `roo-bench`.
 
 mod log;
 
@@ -17,14 +20,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Token};
+use mio::{Events, Interest, Poll, Token};
 use roo_proto::op_code;
 
 use self::log::Log;
-use super::connection::{event_queue, wait};
-use super::wire::{PING_XID, int_at, jute_len, op};
 
 const LISTENER: Token = Token(usize::MAX);
+const PING_XID: i32 = -2;
 const READ_BUFFER_LEN: usize = 64 * 1024;
 /// Minimum free space in the buffer before a read.
 const READ_SPACE_MIN: usize = 16 * 1024;
@@ -34,15 +36,15 @@ const STAT: [u8; 68] = [0; 68];
 
 /// The sizes of the fixed replies.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ReplySizes {
-    pub(super) value_size: usize,
-    pub(super) children: u32,
+pub struct ReplySizes {
+    pub value_size: usize,
+    pub children: u32,
     /// The number of setData results in the reply to a multi.
-    pub(super) multi_ops: u32,
+    pub multi_ops: u32,
 }
 
 /// A null server with its listening socket.
-pub(super) struct NullServer {
+pub struct NullServer {
     listener: TcpListener,
     replies: Replies,
     log: Option<Log>,
@@ -52,7 +54,7 @@ pub(super) struct NullServer {
 
 impl NullServer {
     /// Binds to `address`, and creates the log.
-    pub(super) fn bind(address: SocketAddr, sizes: ReplySizes, log: Option<&Path>) -> Result<Self> {
+    pub fn bind(address: SocketAddr, sizes: ReplySizes, log: Option<&Path>) -> Result<Self> {
         let listener =
             TcpListener::bind(address).with_context(|| format!("listen on {address}"))?;
         Ok(Self {
@@ -63,13 +65,14 @@ impl NullServer {
         })
     }
 
-    pub(super) fn local_addr(&self) -> io::Result<SocketAddr> {
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
     /// Serves until the process is killed.
-    pub(super) fn serve(mut self) -> Result<()> {
-        let (mut poll, mut events) = event_queue()?;
+    pub fn serve(mut self) -> Result<()> {
+        let mut poll = Poll::new().context("create an event queue")?;
+        let mut events = Events::with_capacity(1024);
         let mut peers: HashMap<Token, Peer> = HashMap::new();
         let mut next_token = 0;
         poll.registry()
@@ -77,7 +80,10 @@ impl NullServer {
             .context("register the listener")?;
         loop {
             let timeout = (!self.waiting.is_empty()).then_some(Duration::ZERO);
-            wait(&mut poll, &mut events, timeout)?;
+            match poll.poll(&mut events, timeout) {
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
+                result => result.context("wait for events")?,
+            }
             for event in &events {
                 if event.token() != LISTENER {
                     if let Some(peer) = peers.get_mut(&event.token()) {
@@ -212,7 +218,7 @@ impl Peer {
                     self.awaits_sync = true;
                 }
                 replies.push(&mut self.out, xid, op);
-                self.closing |= op == op::CLOSE_SESSION;
+                self.closing |= op == op_code::CLOSE_SESSION;
             } else {
                 self.connected = true;
                 self.out.extend_from_slice(&replies.connected);
@@ -293,15 +299,15 @@ impl Replies {
 
     fn push(&self, out: &mut Vec<u8>, xid: i32, op: i32) {
         let frame = match op {
-            op::CREATE => &self.created,
-            op::EXISTS | op::SET_DATA => &self.stat,
-            op::GET_DATA => &self.data,
-            op::GET_CHILDREN => &self.children,
-            op::GET_ALL_CHILDREN_NUMBER => &self.count,
-            op::MULTI => &self.multi,
+            op_code::CREATE => &self.created,
+            op_code::EXISTS | op_code::SET_DATA => &self.stat,
+            op_code::GET_DATA => &self.data,
+            op_code::GET_CHILDREN => &self.children,
+            op_code::GET_ALL_CHILDREN_NUMBER => &self.count,
+            op_code::MULTI => &self.multi,
             _ => &self.header_only,
         };
-        let xid = if op == op::PING { PING_XID } else { xid };
+        let xid = if op == op_code::PING { PING_XID } else { xid };
         let start = out.len();
         out.extend_from_slice(frame);
         out[start + 4..start + 8].copy_from_slice(&xid.to_be_bytes());
@@ -312,4 +318,15 @@ impl Replies {
 fn reply(body: &[u8]) -> Vec<u8> {
     let len = jute_len(16 + body.len()).to_be_bytes();
     [&len[..], &[0; 4], &1_i64.to_be_bytes(), &[0; 4], body].concat()
+}
+
+fn jute_len(len: usize) -> i32 {
+    i32::try_from(len).unwrap_or(i32::MAX)
+}
+
+/// The big-endian integer at `at`. The caller must have checked the bounds.
+fn int_at(bytes: &[u8], at: usize) -> i32 {
+    let mut word = [0; 4];
+    word.copy_from_slice(&bytes[at..at + 4]);
+    i32::from_be_bytes(word)
 }
