@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::apache::{self, Release};
+use crate::http::{Response, try_exchange};
 use crate::process::Process;
 use crate::wait::{WAIT_TIMEOUT, Wait, await_value};
 
@@ -158,14 +159,12 @@ pub fn await_mode(server: SocketAddr, mode: &str) {
 
 /// Fetches a page over HTTP and returns its body.
 pub fn fetch(server: SocketAddr, path: &str) -> Result<String> {
-    let mut stream = TcpStream::connect_timeout(&server, ATTEMPT_TIMEOUT)?;
+    let stream = TcpStream::connect_timeout(&server, ATTEMPT_TIMEOUT)?;
     stream.set_read_timeout(Some(WORD_TIMEOUT))?;
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let (head, body) = response.split_once("\r\n\r\n").context("no answer")?;
-    ensure!(head.split(' ').nth(1) == Some("200"), "{path}: {response}");
-    Ok(body.to_owned())
+    let Response { status, body, .. } = try_exchange(stream, "GET", path, "", b"")?;
+    let text = String::from_utf8(body)?;
+    ensure!(status == 200, "{path}: status {status}: {text}");
+    Ok(text)
 }
 
 /// The rest of the first line that begins with `key`, as in the response to `mntr` or `srvr`.

@@ -1,7 +1,6 @@
 //! `roo init`, `roo join`, `roo token` and `roo console`, with attacks on the join.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
@@ -239,12 +238,8 @@ fn the_console_has_the_credentials_of_the_command_line_and_needs_its_key() {
             ["", "api/tree?path=/", "api/tree?path=/secret"].map(get),
             [200, 200, status]
         );
-        let (mut stranger, mut response) = (TcpStream::connect(address).unwrap(), String::new());
-        stranger
-            .write_all(b"GET /console/ HTTP/1.1\r\n\r\n")
-            .unwrap();
-        stranger.read_to_string(&mut response).unwrap();
-        assert!(response.starts_with("HTTP/1.0 403"), "{response}");
+        let stranger = TcpStream::connect(address).unwrap();
+        assert_eq!(exchange(stranger, "GET", "/console/", "", b"").status, 403);
     }
 }
 

@@ -1,6 +1,5 @@
 //! A server with an admin port, and requests for it.
 
-use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -63,13 +62,10 @@ impl Server {
         Client::connect(self.clients, &ConnectRequest::default()).unwrap()
     }
 
-    /// Sends a request exactly as it is, and reads until the server closes the connection.
-    pub(crate) fn send_raw(&self, request: &str) -> String {
-        let mut stream = connect(([127, 0, 0, 1], self.address.port()).into());
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).unwrap();
-        String::from_utf8_lossy(&response).into_owned()
+    /// Sends a GET request to the loopback address, with `host` as the server's name.
+    pub(crate) fn get_with_host(&self, target: &str, host: &str) -> Response {
+        let stream = connect(([127, 0, 0, 1], self.address.port()).into());
+        exchange(stream, "GET", target, &format!("Host: {host}\r\n"), b"")
     }
 
     pub(crate) fn get(&self, target: &str) -> Response {

@@ -75,14 +75,10 @@ fn another_web_site_can_not_use_an_operators_browser() {
     );
     assert_eq!(status("Origin: http://evil.example\r\n"), 403);
     // Its name may lead to this server.
-    let ask = |target: &str| {
-        let request =
-            format!("GET {target} HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n");
-        server.send_raw(&request)
-    };
-    assert!(ask("/commands/stat_reset").starts_with("HTTP/1.1 403"));
+    let ask = |target: &str| server.get_with_host(target, "evil.example").status;
+    assert_eq!(ask("/commands/stat_reset"), 403);
     // Probes may use any name.
-    assert!(ask("/livez").starts_with("HTTP/1.1 200"));
+    assert_eq!(ask("/livez"), 200);
 }
 
 #[test]
@@ -120,9 +116,8 @@ fn a_port_for_other_machines_only_answers_to_its_own_names() {
         config.admin.allowed_hosts = vec!["zk.example.com".into()];
     });
     let is_answered = |target: &str, host: &str| {
-        let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        let response = server.send_raw(&request);
-        !response.contains("admin.allowedHosts")
+        let response = server.get_with_host(target, host);
+        !response.text().contains("admin.allowedHosts")
     };
     for target in ["/commands/dump", "/console/api/clients", "/v1/whoami"] {
         for host in [

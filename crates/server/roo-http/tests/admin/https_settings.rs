@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use roo_config::parse::Settings;
 use roo_config::{ConfigError, ServerConfig};
+use roo_testkit::http::try_exchange;
 use roo_testkit::servers::free_ports;
 use roo_testkit::wait::await_true;
 use roo_tls::pki::{Authority, Validity};
@@ -85,10 +86,8 @@ impl Files {
     }
 }
 
-fn serves(mut stream: impl Read + Write) -> bool {
-    let mut status = [0; 12];
-    let asked = stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    asked.and_then(|()| stream.read_exact(&mut status)).is_ok() && &status == b"HTTP/1.1 200"
+fn serves(stream: impl Read + Write) -> bool {
+    try_exchange(stream, "GET", "/metrics", "", b"").is_ok_and(|it| it.status == 200)
 }
 
 fn serves_tls(address: SocketAddr, settings: TlsSettings) -> bool {

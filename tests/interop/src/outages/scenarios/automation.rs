@@ -1,9 +1,9 @@
 //! What probes, clients with watches, and operators see around an outage.
 
-use std::io::{self, Write as _};
 use std::net::TcpStream;
 
 use anyhow::Result;
+use roo_testkit::http::try_exchange;
 use roo_testkit::random::Random;
 use roo_testkit::servers::four_letter_word;
 use roo_testkit::session::Session;
@@ -44,12 +44,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 fn probes(trial: &mut Trial) -> Result<()> {
     let address = trial.address(1);
     let succeeds = |command| -> Result<bool> {
-        let mut stream = TcpStream::connect((address.ip(), 8080))?;
-        write!(
-            stream,
-            "GET /commands/{command} HTTP/1.1\r\nHost: zookeeper.kafka\r\nConnection: close\r\n\r\n"
-        )?;
-        Ok(io::read_to_string(stream)?.starts_with("HTTP/1.1 200"))
+        let stream = TcpStream::connect((address.ip(), 8080))?;
+        let target = format!("/commands/{command}");
+        Ok(try_exchange(stream, "GET", &target, "Host: zookeeper.kafka\r\n", b"")?.status == 200)
     };
     // The reference server runs without Jetty, so it has no admin port.
     let has_http = four_letter_word(address, "srvr")?.contains("rookeeper");
