@@ -79,7 +79,6 @@ const fn prevents_start(
 
 /// The description of ignored keys that only tune Apache's ensembles.
 const ENSEMBLE: &str = "an ensemble";
-const FROM_MEMORY_LIMIT: &str = "this size follows from memoryLimitBytes";
 const NO_CACHE: &str = "RooKeeper doesn't need a cache for replies";
 const NO_CLEANER: &str = "watches are removed together with their connection";
 const OWN_LOG: &str = "log lines go to standard error; see logLevel and logFormat";
@@ -172,12 +171,6 @@ const WITHOUT_EFFECT: &[Key] = &[
     inert("maxResponseCacheSize", NO_CACHE),
     inert("maxGetChildrenResponseCacheSize", NO_CACHE),
     inert("intBufferStartingSizeBytes", "buffers grow as needed"),
-    inert("connectionWriteQueueBytes", FROM_MEMORY_LIMIT),
-    inert("connectionWriteQueueMaxBytes", FROM_MEMORY_LIMIT),
-    inert("connectionWatchesMaxBytes", FROM_MEMORY_LIMIT),
-    inert("ioThreadQueueMaxBytes", FROM_MEMORY_LIMIT),
-    inert("admin.api.streamsMaxBytes", FROM_MEMORY_LIMIT),
-    inert("admin.api.http2MaxBytes", FROM_MEMORY_LIMIT),
     inert("watchManagerName", "there is only one implementation"),
     inert("watcherCleanThreshold", NO_CLEANER),
     inert("watcherCleanIntervalInSeconds", NO_CLEANER),

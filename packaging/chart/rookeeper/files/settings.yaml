@@ -284,12 +284,6 @@ keys:
   maxResponseCacheSize: {}
   maxGetChildrenResponseCacheSize: {}
   intBufferStartingSizeBytes: {}
-  connectionWriteQueueBytes: {}
-  connectionWriteQueueMaxBytes: {}
-  connectionWatchesMaxBytes: {}
-  ioThreadQueueMaxBytes: {}
-  admin.api.streamsMaxBytes: {}
-  admin.api.http2MaxBytes: {}
   watchManagerName: {}
   watcherCleanThreshold: {}
   watcherCleanIntervalInSeconds: {}
