@@ -104,8 +104,6 @@ pub struct Status {
     pub transferring: bool,
     /// Number of voters in the active ensemble. Java: `quorum_size`.
     pub quorum_size: usize,
-    /// Whether a reconfiguration is in progress, so that no other can be proposed.
-    pub reconfiguring: bool,
     /// Set while the server can't trust its files.
     pub recovering: Option<Recovering>,
     /// During an election: the voters that haven't taken part yet.

@@ -24,7 +24,6 @@ impl Zab {
             syncing: 0,
             transferring: false,
             quorum_size: self.server.membership.active.voters().count(),
-            reconfiguring: self.server.membership.proposed.is_some(),
             recovering: log.recovering,
             missing_voters: Vec::new(),
             awaited_listed_voters: Vec::new(),
