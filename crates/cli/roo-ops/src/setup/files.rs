@@ -12,7 +12,7 @@ use roo_credentials::host_dir::{
     CA, CA_KEY, CLIENT_CONFIG, CONFIG, HostDir, OPERATOR, OPERATOR_SUBJECT, SECRET, SERVER,
 };
 use roo_credentials::join::Grant;
-use roo_proto::ensemble::is_wildcard;
+use roo_proto::ensemble::{host_and_port, is_wildcard};
 use roo_shell::failure::Failure;
 use roo_shell::terminal;
 use rustix::system::uname;
@@ -22,15 +22,6 @@ use crate::cert::now;
 
 /// `zoo.cfg` before it has been checked.
 const DRAFT: &str = "zoo.cfg.new";
-
-/// `HOST:PORT`, with brackets around an IPv6 address.
-pub(super) fn address(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
 
 impl HostArguments {
     /// The name by which the other servers reach this one.
@@ -45,7 +36,7 @@ impl HostArguments {
     pub(super) fn spec(&self) -> String {
         format!(
             "{}:{}",
-            address(&self.name(), self.peer_port.get()),
+            host_and_port(&self.name(), self.peer_port.get()),
             self.join_port
         )
     }
@@ -111,7 +102,7 @@ impl HostArguments {
 
     pub(super) fn write_files(&self, grant: &Grant) -> Result<()> {
         let (dir, name) = (self.dir(), self.name());
-        let local = address(
+        let local = host_and_port(
             if is_loopback(&name) {
                 &name
             } else {

@@ -12,14 +12,13 @@ use roo_credentials::host_dir::{HostDir, OPERATOR_SUBJECT};
 use roo_credentials::join::{REGISTRY_PATH, Registry, Token, hash};
 use roo_credentials::random_text;
 use roo_proto::acl::PERM_ALL;
+use roo_proto::ensemble::host_and_port;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Failure, Result};
 use roo_shell::output::Output;
 use roo_status::probe::parse_list;
 use roo_units::{count, parse_duration};
 use serde_json::json;
-
-use super::files::address;
 
 const NOT_OPERATOR: &str = "tokens need the operator's credentials: run this on a host of `roo init`, as root or as the server's user";
 
@@ -136,7 +135,7 @@ pub(super) async fn create(
                 .unwrap_or_default();
             let addresses = ensemble.members.values().flat_map(|it| &it.addresses);
             let servers = addresses
-                .filter_map(|it| Some(address(&it.host, it.election_port?)))
+                .filter_map(|it| Some(host_and_port(&it.host, it.election_port?)))
                 .collect();
             let secret = random_text().context("cannot create a token")?;
             let id = update(client, |it| {
