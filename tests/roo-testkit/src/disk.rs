@@ -41,19 +41,13 @@ pub fn slow_library(dir: &Path) -> Result<PathBuf> {
 }
 
 /// Compiles the library that lets each sync take at least `sync_time`, and returns the environment
-/// variables with which a server uses it. Syncs of a file wait for each other unless they `overlap`.
-pub fn slow_disk(
-    dir: &Path,
-    sync_time: Duration,
-    overlap: bool,
-) -> Result<Vec<(&'static str, OsString)>> {
+/// variables with which a server uses it. Syncs of a file wait for each other.
+pub fn slow_disk(dir: &Path, sync_time: Duration) -> Result<Vec<(&'static str, OsString)>> {
     let library = slow_library(dir)?;
-    let mut environment = vec![
+    Ok(vec![
         ("LD_PRELOAD", library.into()),
         ("SYNC_US", sync_time.as_micros().to_string().into()),
-    ];
-    environment.extend(overlap.then(|| ("SYNCS_OVERLAP", "1".into())));
-    Ok(environment)
+    ])
 }
 
 /// Creates a named pipe. It doesn't run `mkfifo`, because a child process would inherit the locks of

@@ -51,7 +51,7 @@ impl Hardware {
         if self.sync_ms.is_zero() {
             return Ok(Vec::new());
         }
-        slow_disk(dir, self.sync_ms, false)
+        slow_disk(dir, self.sync_ms)
     }
 }
 

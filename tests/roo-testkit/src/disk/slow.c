@@ -1,10 +1,8 @@
 /* A slow disk, for LD_PRELOAD: every sync takes at least $SYNC_US microseconds.
  *
- * Syncs of different files don't affect each other. For one file, there are two kinds of disks:
- *
- * - By default, a sync waits for the one in progress, and all that have waited share the next one.
- *   That's how Linux flushes a disk's cache, and what a log gets from a cloud volume.
- * - With $SYNCS_OVERLAP, they don't wait for each other.
+ * Syncs of different files don't affect each other. For one file, a sync waits for the one in
+ * progress, and all that have waited share the next one. That's how Linux flushes a disk's cache,
+ * and what a log gets from a cloud volume.
  *
  * While the file $SYNC_RANGE_FILE has two numbers, each sync takes a random time between that many
  * microseconds instead, and waits for no other. */
@@ -30,13 +28,11 @@ static struct file {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
 static int64_t sync_ns;
-static int syncs_overlap;
 static int (*next_fsync)(int), (*next_fdatasync)(int);
 
 __attribute__((constructor)) static void configure(void) {
     const char *us = getenv("SYNC_US");
     sync_ns = us ? atoll(us) * 1000 : 0;
-    syncs_overlap = getenv("SYNCS_OVERLAP") != NULL;
     next_fsync = dlsym(RTLD_NEXT, "fsync");
     next_fdatasync = dlsym(RTLD_NEXT, "fdatasync");
 }
@@ -77,7 +73,7 @@ static int64_t end_of_sync(int fd) {
     int64_t random_ns = random_sync_ns();
     if (random_ns >= 0)
         return now + random_ns;
-    if (syncs_overlap || fstat(fd, &status) != 0)
+    if (fstat(fd, &status) != 0)
         return now + sync_ns;
     pthread_mutex_lock(&lock);
     struct file *file = entry_of(&status);

@@ -190,7 +190,7 @@ fn a_full_disk_acknowledges_nothing_and_stops_the_server() {
 fn a_kill_during_slow_syncs_and_snapshots_loses_no_acknowledged_write() {
     let dir = configured("snapCount=100\npreAllocSize=64\n");
     let mut command = server_command(dir.path());
-    command.envs(slow_disk(dir.path(), Duration::from_millis(20), true).unwrap());
+    command.envs(slow_disk(dir.path(), Duration::from_millis(20)).unwrap());
     let server = Server::start(command);
     let write = |client| {
         let mut session = server.session();
