@@ -1,15 +1,21 @@
 //! Verifies certificate chains against the trust store, for servers, clients and `roo cert check`.
 
+use std::cell::Cell;
+
 use rustls::CertificateError;
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
-use webpki::{EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder, VerifiedPath};
 use x509_parser::certificate::X509Certificate;
 
 use crate::certificate::{check_validity, parse};
 use crate::identity::MAX_CHAIN;
-use crate::normalize::{OriginalVerifier, Position, normalize};
+use crate::normalize::{
+    NormalizedCertificate, OriginalVerifier, Position, normalize, verified_original,
+};
+use crate::policies;
 use crate::refusal::{RefusedChain, custom_error, key_problem};
 use crate::settings::Side;
+use crate::subtrees::{self, Subtrees};
 use crate::trust::{Algorithms, Trust};
 
 /// Verifies the chain that `side` has presented. Host names aren't checked here.
@@ -44,7 +50,16 @@ pub(crate) fn verify(
         .map(|&algorithm| OriginalVerifier { algorithm, chain })
         .collect();
     let certificates: Vec<_> = chain.iter().map(|it| it.certificate.clone()).collect();
-    find_path(trust, &verifiers, side, &certificates, now).map_err(|error| {
+    // webpki's errors can't carry our reasons.
+    let violation = Cell::new(None);
+    let accepts = |anchor: &TrustAnchor<'_>, path: &VerifiedPath<'_>| {
+        violation.set(check_constraints(chain, anchor, path).err());
+        violation.get().is_none()
+    };
+    find_path(trust, &verifiers, side, &certificates, now, accepts).map_err(|error| {
+        if let Some(reason) = violation.get() {
+            return custom_error(reason);
+        }
         let refused = RefusedChain {
             trust,
             algorithms,
@@ -67,12 +82,45 @@ fn check_key_usage(leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
     }
 }
 
+/// Checks the constraints that are hidden from webpki, on a path that it has verified.
+fn check_constraints(
+    chain: &[NormalizedCertificate<'_>],
+    anchor: &TrustAnchor<'_>,
+    path: &VerifiedPath<'_>,
+) -> Result<(), &'static str> {
+    let issuers = path
+        .intermediate_certificates()
+        .rev()
+        .map(webpki::Cert::der);
+    let copies = issuers.chain([path.end_entity().der()]);
+    let originals: Option<Vec<_>> = copies.map(|it| verified_original(chain, &it)).collect();
+    let originals = originals.ok_or("its chain is malformed")?;
+    subtrees::check(
+        anchor.name_constraints.as_deref().unwrap_or_default(),
+        &originals,
+    )?;
+    policies::check(&originals)
+}
+
+fn without_subject_constraints<'a>(anchor: &'a TrustAnchor<'_>) -> TrustAnchor<'a> {
+    let constraints = anchor.name_constraints.as_deref();
+    TrustAnchor {
+        subject: anchor.subject.as_ref().into(),
+        subject_public_key_info: anchor.subject_public_key_info.as_ref().into(),
+        // `subtrees::check` refuses malformed constraints.
+        name_constraints: constraints
+            .and_then(Subtrees::read)
+            .map(|it| it.others.into()),
+    }
+}
+
 fn find_path(
     trust: &Trust,
     algorithms: &[OriginalVerifier<'_>],
     side: Side,
     chain: &[CertificateDer<'_>],
     now: UnixTime,
+    accepts: impl Fn(&TrustAnchor<'_>, &VerifiedPath<'_>) -> bool,
 ) -> Result<(), webpki::Error> {
     let (leaf, issuers) = chain.split_first().ok_or(webpki::Error::BadDer)?;
     let algorithms: Vec<_> = algorithms
@@ -89,6 +137,22 @@ fn find_path(
     let revocation =
         revocation.map(|it| it.with_expiration_policy(ExpirationPolicy::Enforce).build());
     let (leaf, roots) = (EndEntityCert::try_from(leaf)?, &trust.authorities.roots);
-    leaf.verify_for_usage(&algorithms, roots, issuers, now, usage, revocation, None)?;
+    let copies: Vec<_> = roots.iter().map(without_subject_constraints).collect();
+    let check = |path: &VerifiedPath<'_>| {
+        let mut anchors = roots.iter().zip(&copies);
+        let is_accepted = anchors.any(|(root, copy)| copy == path.anchor() && accepts(root, path));
+        is_accepted
+            .then_some(())
+            .ok_or(webpki::Error::NameConstraintViolation)
+    };
+    leaf.verify_for_usage(
+        &algorithms,
+        &copies,
+        issuers,
+        now,
+        usage,
+        revocation,
+        Some(&check),
+    )?;
     Ok(())
 }

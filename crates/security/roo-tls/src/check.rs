@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
 
 use crate::certificate::parse;
 use crate::error::{TlsError, Warning};
@@ -82,42 +82,16 @@ pub fn unsupported_certificates(settings: &TlsSettings) -> Result<Vec<String>, T
             .flat_map(|it| &it.certificates)
             .chain(&store.trusted)
         {
-            if let Some(property) = unsupported_property(certificate) {
-                found.push(format!("{} has {property}", subject(certificate)?));
+            if parse(certificate)
+                .is_ok_and(|it| it.public_key().algorithm.algorithm == OID_PKCS1_RSASSAPSS)
+            {
+                found.push(format!("{} has an RSA-PSS key", subject(certificate)?));
             }
         }
     }
     found.sort();
     found.dedup();
     Ok(found)
-}
-
-fn unsupported_property(certificate: &CertificateDer<'_>) -> Option<&'static str> {
-    let certificate = parse(certificate).ok()?;
-    if certificate.public_key().algorithm.algorithm
-        == x509_parser::oid_registry::OID_PKCS1_RSASSAPSS
-    {
-        return Some("an RSA-PSS key");
-    }
-    certificate
-        .extensions()
-        .iter()
-        .find_map(|extension| match extension.parsed_extension() {
-            ParsedExtension::PolicyConstraints(_) if extension.critical => {
-                Some("critical policy constraints")
-            }
-            ParsedExtension::NameConstraints(it) => {
-                let mut subtrees = it
-                    .permitted_subtrees
-                    .iter()
-                    .chain(&it.excluded_subtrees)
-                    .flatten();
-                subtrees
-                    .any(|it| matches!(it.base, GeneralName::DirectoryName(_)))
-                    .then_some("name constraints on subjects")
-            }
-            _ => None,
-        })
 }
 
 /// The first certificate that hasn't issued another one.

@@ -8,6 +8,7 @@
 //! - `files`: reads the configured files; [`store`]: parses key stores and trust stores
 //! - `identity`, `trust` and `suites`: this side's certificate, trusted CAs, cipher suites
 //! - `normalize`, `chain` and `refusal`: prepare and verify certificates, and explain failures
+//! - `policies` and `subtrees`: the constraints that webpki can't check
 //! - `verify`: implements rustls's verifier traits with `chain`
 //! - `reload`: rebuilds a configuration when its files change
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
@@ -28,12 +29,14 @@ mod keys;
 mod names;
 mod normalize;
 pub mod pki;
+mod policies;
 mod refusal;
 mod reload;
 mod server;
 mod settings;
 pub mod store;
 mod subject;
+mod subtrees;
 mod suites;
 mod trust;
 mod verify;

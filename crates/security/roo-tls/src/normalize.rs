@@ -17,15 +17,12 @@ use crate::certificate::is_authority;
 use crate::der::{BOOLEAN, CONTEXT_0, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
 use crate::der::{take, wrap};
 use crate::names::{Host, common_name_as_host};
+use crate::policies;
 use crate::settings::Side;
+use crate::subtrees::{NAME_CONSTRAINTS, Subtrees};
 
 const SUBJECT_ALT_NAME: &[u8] = b"\x55\x1d\x11";
 const BASIC_CONSTRAINTS: &[u8] = b"\x55\x1d\x13";
-
-/// `certificatePolicies`, `policyMappings` and `inhibitAnyPolicy`. They can be dropped, because no
-/// policy is ever required: there is no setting for it, and a critical `policyConstraints` is
-/// refused.
-const POLICIES: [&[u8]; 3] = [b"\x55\x1d\x20", b"\x55\x1d\x21", b"\x55\x1d\x36"];
 
 /// The serial number, signature algorithm, issuer, validity, subject and public key.
 const REQUIRED_FIELDS: usize = 6;
@@ -50,12 +47,26 @@ pub(crate) struct NormalizedCertificate<'c> {
     content: Vec<u8>,
     /// The original `TBSCertificate`, which the issuer actually signed.
     original: &'c [u8],
+    parsed: X509Certificate<'c>,
+}
+
+/// The original whose signature [`OriginalVerifier`] has checked for a normalized certificate.
+/// Others with the same normal form may be forged.
+pub(crate) fn verified_original<'a, 'c>(
+    chain: &'a [NormalizedCertificate<'c>],
+    normalized: &[u8],
+) -> Option<&'a X509Certificate<'c>> {
+    let copy = chain
+        .iter()
+        .find(|it| it.certificate.as_ref() == normalized)?;
+    let first = chain.iter().find(|it| it.content == copy.content)?;
+    Some(&first.parsed)
 }
 
 /// Rewrites a certificate; `None` if it's malformed.
 pub(crate) fn normalize<'c>(
     mut bytes: &'c [u8],
-    parsed: &X509Certificate<'_>,
+    parsed: &X509Certificate<'c>,
     position: Position,
 ) -> Option<NormalizedCertificate<'c>> {
     let (_, whole) = take(&mut bytes).filter(|_| bytes.is_empty())?;
@@ -80,6 +91,7 @@ pub(crate) fn normalize<'c>(
         certificate: wrap(SEQUENCE, &[&content, signature]).into(),
         content,
         original,
+        parsed: parsed.clone(),
     })
 }
 
@@ -99,6 +111,9 @@ fn extensions(parsed: &X509Certificate<'_>, position: Position) -> Option<Vec<u8
             let mut value = extension.value;
             let (_, others) = take(&mut value)?;
             all.extend(encode(id, false, &wrap(SEQUENCE, &[others, &name])));
+        } else if id == NAME_CONSTRAINTS && position == Position::Issuer {
+            let others = Subtrees::from_extension(extension.value)?.others;
+            all.extend(encode(id, extension.critical, &wrap(SEQUENCE, &[&others])));
         } else if !is_dropped(extension, parsed, position) {
             all.extend(encode(id, extension.critical, extension.value));
         }
@@ -124,7 +139,8 @@ pub(crate) fn is_dropped(
         (ParsedExtension::ExtendedKeyUsage(usage), _) => usage.any,
         (ParsedExtension::NSCertType(kind), Position::Leaf(Side::Client)) => kind.ssl_client(),
         (ParsedExtension::NSCertType(kind), Position::Leaf(Side::Server)) => kind.ssl_server(),
-        _ => POLICIES.contains(&id),
+        // `policies::check` reads these from the original.
+        _ => policies::EXTENSIONS.contains(&id),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Handshakes in memory, with certificates that are made for each test.
 
 mod chains;
+mod constraints;
 mod descriptions;
 mod handshakes;
 mod identities;

@@ -88,7 +88,7 @@ pub(super) fn signed_as_version_1(key: &str, issued: &IssuedCertificate) -> Issu
 }
 
 /// The first certificate of a chain.
-fn first(issued: &IssuedCertificate) -> String {
+pub(super) fn first(issued: &IssuedCertificate) -> String {
     ::pem::encode(&::pem::parse(&issued.certificates).unwrap())
 }
 

@@ -25,7 +25,7 @@ fn critical(id: &[u64], value: &[u8]) -> impl FnOnce(&mut CertificateParams) + u
 }
 
 /// What `check` says about a chain without its private key.
-fn checked(pki: &Pki, trusted: &str, issued: &IssuedCertificate) -> Result<(), String> {
+pub(super) fn checked(pki: &Pki, trusted: &str, issued: &IssuedCertificate) -> Result<(), String> {
     let settings = TlsSettings {
         key_store: pki.store("checked.pem", &issued.certificates),
         trust_store: pki.store("trusted.pem", trusted),
@@ -110,24 +110,6 @@ fn handshakes_and_checks_give_the_same_reason_in_words() {
             excluded_subtrees: Vec::new(),
         });
     });
-    let by_policy = leaf(&|it| critical(&[2, 5, 29, 36], b"\x30\x03\x80\x01\x00")(it));
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(
-        &file,
-        format!("{}{}", by_subject.certificates, by_policy.certificates),
-    )
-    .unwrap();
-    let settings = TlsSettings {
-        trust_store: Some(StoreSettings::at(file.path())),
-        ..Default::default()
-    };
-    assert_eq!(
-        crate::unsupported_certificates(&settings).unwrap(),
-        [
-            "CN=Intermediate has name constraints on subjects",
-            "CN=alice has critical policy constraints"
-        ]
-    );
     let for_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
     for (issued, reason) in [
         (sha1, "such as SHA-1"),
@@ -137,7 +119,7 @@ fn handshakes_and_checks_give_the_same_reason_in_words() {
         ),
         (
             leaf(&|it| critical(&[2, 5, 29, 36], b"\x30\x03\x80\x01\x00")(it)),
-            "extension 2.5.29.36,",
+            "requires a policy",
         ),
         (
             leaf(&|it| critical(NETSCAPE_TYPE, b"\x03\x02\x06\x40")(it)),
@@ -153,7 +135,7 @@ fn handshakes_and_checks_give_the_same_reason_in_words() {
         ),
         (
             issue(Some(&by_subject), "alice", |_| {}),
-            "only constraints on hosts",
+            "allow its subject",
         ),
     ] {
         let result = as_client(&pki, &root.certificates, &issued);
