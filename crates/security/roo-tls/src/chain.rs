@@ -12,11 +12,11 @@ use crate::identity::MAX_CHAIN;
 use crate::normalize::{
     NormalizedCertificate, OriginalVerifier, Position, normalize, verified_original,
 };
-use crate::policies;
 use crate::refusal::{RefusedChain, custom_error, key_problem};
 use crate::settings::Side;
 use crate::subtrees::{self, Subtrees};
 use crate::trust::{Algorithms, Trust};
+use crate::{policies, pss};
 
 /// Verifies the chain that `side` has presented. Host names aren't checked here.
 pub(crate) fn verify(
@@ -27,7 +27,8 @@ pub(crate) fn verify(
     now: UnixTime,
 ) -> Result<(), CertificateError> {
     let parsed = parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
-    if let Some(problem) = key_problem(&parsed, algorithms) {
+    let is_pss_client = side == Side::Client && pss::is_usable(parsed.public_key());
+    if !is_pss_client && let Some(problem) = key_problem(&parsed, algorithms) {
         return Err(custom_error(format!("it has {problem}")));
     }
     if trust.pinned.iter().any(|pinned| pinned == leaf) {

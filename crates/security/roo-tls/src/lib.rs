@@ -9,7 +9,7 @@
 //! - `identity`, `trust` and `suites`: this side's certificate, trusted CAs, cipher suites
 //! - `normalize`, `chain` and `refusal`: prepare and verify certificates, and explain failures
 //! - `policies` and `subtrees`: the constraints that webpki can't check
-//! - `verify`: implements rustls's verifier traits with `chain`
+//! - `verify`: implements rustls's verifier traits with `chain` and `pss`
 //! - `reload`: rebuilds a configuration when its files change
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
 //! - `certificate`, `der`, `subject`, `names` and `describe`: the contents of a certificate
@@ -30,6 +30,7 @@ mod names;
 mod normalize;
 pub mod pki;
 mod policies;
+mod pss;
 mod refusal;
 mod reload;
 mod server;

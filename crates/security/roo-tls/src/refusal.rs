@@ -16,7 +16,7 @@ use crate::normalize::{Position, is_dropped};
 use crate::settings::Side;
 use crate::trust::{Algorithms, Trust, VERSION_1_REMEDY};
 
-const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
+pub(crate) const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// The extensions that webpki understands: key usage, alternative names, basic constraints, name
 /// constraints, distribution points and extended key usage.

@@ -6,6 +6,7 @@ mod descriptions;
 mod handshakes;
 mod identities;
 mod kinds;
+mod pss;
 mod reloads;
 mod stores;
 

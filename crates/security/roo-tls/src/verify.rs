@@ -10,10 +10,10 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use webpki::RawPublicKeyEntity;
 
 use crate::certificate::parse;
-use crate::chain;
 use crate::names::names;
 use crate::settings::Side;
 use crate::trust::Trust;
+use crate::{chain, pss};
 
 /// Implements the methods that verify handshake signatures, for both verifiers. They pass only the
 /// public key to rustls, which would refuse some certificates that [`chain::verify`] accepts.
@@ -25,7 +25,9 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12(message, &public_key(cert)?, dss, &self.algorithms)
+            let key = public_key(cert)?;
+            pss::verify(message, &key, dss)
+                .unwrap_or_else(|| verify_tls12(message, &key, dss, &self.algorithms))
         }
 
         fn verify_tls13_signature(
@@ -34,11 +36,10 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature_with_raw_key(message, &public_key(cert)?, dss, &self.algorithms)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.algorithms.supported_schemes()
+            let key = public_key(cert)?;
+            pss::verify(message, &key, dss).unwrap_or_else(|| {
+                verify_tls13_signature_with_raw_key(message, &key, dss, &self.algorithms)
+            })
         }
     };
 }
@@ -116,6 +117,12 @@ impl ClientCertVerifier for ClientVerifier {
         Ok(ClientCertVerified::assertion())
     }
 
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut schemes = self.algorithms.supported_schemes();
+        schemes.extend(pss::schemes());
+        schemes
+    }
+
     check_signatures!();
 }
 
@@ -171,6 +178,10 @@ impl ServerCertVerifier for ServerVerifier {
         )?;
         self.verify_name(end_entity, server_name)?;
         Ok(ServerCertVerified::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
     }
 
     check_signatures!();

@@ -231,7 +231,7 @@ fn certificate_problems(config: &ServerConfig) -> Vec<Finding> {
     }));
     findings.push(note(
         "the clients' own certificates weren't checked",
-        "RooKeeper refuses some that Java accepts, such as those with RSA-PSS keys",
+        "RooKeeper refuses some that Java accepts, such as those signed with SHA-1",
         advice,
     ));
     findings

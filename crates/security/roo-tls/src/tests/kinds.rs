@@ -16,7 +16,7 @@ const NETSCAPE_TYPE: &[u64] = &[2, 16, 840, 1, 113_730, 1, 1];
 
 /// The positions of fields in a certificate of version 3.
 const ALGORITHM: usize = 2;
-const PUBLIC_KEY: usize = 6;
+pub(super) const PUBLIC_KEY: usize = 6;
 
 fn critical(id: &[u64], value: &[u8]) -> impl FnOnce(&mut CertificateParams) + use<> {
     let mut extension = CustomExtension::from_oid_content(id, value.to_vec());

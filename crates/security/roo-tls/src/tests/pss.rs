@@ -1,0 +1,118 @@
+//! Clients with RSA-PSS keys.
+
+use rcgen::KeyPair;
+use rustls::SignatureScheme::{RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512};
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey};
+use rustls::{SignatureAlgorithm, SignatureScheme};
+
+use super::chains::{refused, rewrite};
+use super::kinds::{PUBLIC_KEY, checked};
+use super::*;
+use crate::der::{INTEGER, SEQUENCE, wrap};
+
+const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+const PSS: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a";
+const MGF1: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x08";
+const SHA256: &[u8] = b"\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x01";
+
+/// Signs with one scheme and names another, because rustls can't sign with RSA-PSS keys.
+#[derive(Clone, Debug)]
+struct Relabeled {
+    signer: Arc<dyn Signer>,
+    label: SignatureScheme,
+    /// With TLS 1.2, rustls's client may hide the offered schemes that it doesn't know.
+    checks_offer: bool,
+}
+
+impl SigningKey for Relabeled {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        assert!(!self.checks_offer || offered.contains(&self.label));
+        Some(Box::new(self.clone()))
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::RSA
+    }
+}
+
+impl Signer for Relabeled {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        self.signer.sign(message)
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        self.label
+    }
+}
+
+fn with_key(pki: &Pki, kind: &[u8], key: &[u8]) -> IssuedCertificate {
+    rewrite(&pki.client("alice"), Some(&pki.authority.key()), |fields| {
+        fields[PUBLIC_KEY].1 = [wrap(SEQUENCE, &[kind]), wrap(0x03, &[&[0], key])].concat();
+    })
+}
+
+#[test]
+fn a_client_may_sign_only_as_its_key_allows() {
+    let pki = Pki::new();
+    let server = server(TlsSettings {
+        enabled_protocols: vec!["TLS".into()],
+        ..pki.server_settings()
+    });
+    let pair = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+    let key = any_supported_type(&PrivateKeyDer::Pkcs8(pair.serialize_der().into())).unwrap();
+    let mask = wrap(0xa1, &[&wrap(SEQUENCE, &[MGF1, SHA256])]);
+    let limits = wrap(SEQUENCE, &[&wrap(0xa0, &[SHA256]), &mask]);
+    let only_sha256 = [PSS, &limits[..]].concat();
+    for (kind, scheme, code, is_accepted) in [
+        (PSS, RSA_PSS_SHA256, 0x0809_u16, true),
+        (PSS, RSA_PSS_SHA384, 0x080a, true),
+        (PSS, RSA_PSS_SHA512, 0x080b, true),
+        (PSS, RSA_PSS_SHA384, 0x0809, false),
+        (PSS, RSA_PSS_SHA256, 0x0804, false),
+        (RSA, RSA_PSS_SHA256, 0x0809, false),
+        (&only_sha256[..], RSA_PSS_SHA256, 0x0809, true),
+        (&only_sha256[..], RSA_PSS_SHA384, 0x080a, false),
+    ] {
+        let issued = with_key(&pki, kind, pair.public_key_raw());
+        for protocol in ["TLSv1.2", "TLSv1.3"] {
+            let signer = Relabeled {
+                signer: key.choose_scheme(&[scheme]).unwrap().into(),
+                label: code.into(),
+                checks_offer: protocol == "TLSv1.3",
+            };
+            let own = CertifiedKey::new(vec![certificate(&issued.certificates)], Arc::new(signer));
+            let client = client(TlsSettings {
+                protocol: Some(protocol.into()),
+                ..pki.client_settings(None)
+            });
+            let mut config = ClientConfig::clone(&client.config());
+            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+            let error = connect(server.config(), Arc::new(config), "localhost").err();
+            assert_eq!(
+                error.is_none(),
+                is_accepted,
+                "{protocol} {code:x} {error:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_short_key_is_refused_and_reported() {
+    let pki = Pki::new();
+    let modulus = wrap(INTEGER, &[&[0], &[0xff; 128]]);
+    let issued = with_key(
+        &pki,
+        PSS,
+        &wrap(SEQUENCE, &[&modulus, b"\x02\x03\x01\x00\x01"]),
+    );
+    refused(checked(&pki, pki.authority.certificate(), &issued), "2048");
+    let settings = TlsSettings {
+        trust_store: pki.store("pss.pem", &issued.certificates),
+        ..TlsSettings::default()
+    };
+    let found = crate::unsupported_certificates(&settings).unwrap();
+    assert_eq!(found, ["CN=alice has an RSA-PSS key"]);
+}
