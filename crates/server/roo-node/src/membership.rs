@@ -60,10 +60,9 @@ pub(crate) fn require_known_membership(
     }
     plan.refuse_unless_forced(StoreError::Layout {
         path: config.data_dir.clone(),
-        what:
-            "this server has lost the record of its ensemble, and with its configuration it would \
+        what: "this server has no record of its ensemble, and with its configuration it would \
                lead alone"
-                .into(),
+            .into(),
         advice: "list the other voters in zoo.cfg; if there are none, run `roo recover zoo.cfg`"
             .into(),
     })

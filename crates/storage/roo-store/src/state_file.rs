@@ -78,6 +78,17 @@ pub struct StoredState {
 }
 
 impl StoredState {
+    /// Whether the history, which reaches at least `last`, is known to be wrong, or only a part of the
+    /// ensemble's. It must then not be served without the other members.
+    pub(crate) fn has_incomplete_history(&self, last: Zxid) -> bool {
+        let has_had_leader = self.member.is_some_and(|(_, epochs)| epochs.accepted > 0);
+        match self.health.recovering.map(|it| it.cause) {
+            None => false,
+            Some(Cause::Empty) => has_had_leader && last > Zxid::ZERO,
+            Some(cause) => cause.is_fault() || cause == Cause::OldSnapshot,
+        }
+    }
+
     /// Reads the file in a `version-2`; `None` without it.
     ///
     /// # Errors

@@ -98,7 +98,7 @@ fn a_member_that_has_lost_both_copies_of_its_membership_does_not_lead_alone() {
     }
     assert_contains(
         start().err().unwrap().to_string(),
-        "has lost the record of its ensemble",
+        "has no record of its ensemble",
     );
 }
 

@@ -240,13 +240,13 @@ impl<'a> Startup<'a> {
     }
 
     fn assess_standalone(&mut self, last: Zxid) -> Result<(), StoreError> {
-        let recovering = self.state.health.recovering.take();
         // Otherwise, restarting a recovering member as standalone would serve its incomplete data.
-        if recovering.is_some_and(|it| it.cause.is_fault() || it.cause == Cause::OldSnapshot) {
+        if self.state.has_incomplete_history(last) {
             let what =
                 "this server was recovering in its ensemble, and its data is incomplete or wrong";
             self.add_recovery_reason(Cause::Damage, self.dir.snapshots.clone(), what);
         }
+        self.state.health.recovering = None;
         let was_member = self.state.member.take().is_some();
         if last.epoch() == 0 {
             self.state.lineage = Lineage::default();

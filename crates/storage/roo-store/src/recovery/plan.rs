@@ -123,7 +123,7 @@ pub struct StartPlan {
     pub is_copy: bool,
     /// Whether a RooKeeper server has used the directory, according to `roo.meta`.
     pub had_state: bool,
-    /// Whether the server may have known an ensemble that neither file has any more.
+    /// Whether the server may belong to an ensemble that neither file records.
     pub has_lost_membership: bool,
     /// See [`PlanInputs::is_forced`].
     pub is_forced: bool,
@@ -157,13 +157,15 @@ impl StartPlan {
     fn decide(files: &Files, dir: &DataDir, inputs: PlanInputs) -> Result<Self, StoreError> {
         let is_copy = files.is_copy(inputs.member);
         let meta = next_meta(files, is_copy, inputs);
-        let recovering = files.state().and_then(|it| it.health.recovering);
         let has_lost_both = files.cluster(is_copy).is_none()
             && (files.meta.is_err()
                 || files.state.is_err()
                 || (files.was_used && files.has_epoch_files));
+        // Apache's leaders name the ensemble only after they have sent the data.
         let has_lost_earlier = meta.cluster.ensembles.active.is_none()
-            && recovering.is_some_and(|it| it.cause.is_fault());
+            && files.state().is_some_and(|it| {
+                it.has_incomplete_history(files.layout.newest.unwrap_or_default())
+            });
         let paths = [
             intact(&files.meta).map(|it| &it.1),
             intact(&files.state).map(|it| &it.1),

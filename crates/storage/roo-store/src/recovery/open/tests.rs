@@ -745,3 +745,23 @@ fn a_member_that_keeps_finding_damage_gives_up_for_an_hour() {
     let server = Server::start_with(&shared(&disk), later, ZxidLoader::default()).unwrap();
     assert!(server.store.health().is_failing(now));
 }
+
+#[test]
+fn a_member_with_a_part_of_its_first_leaders_history_does_not_serve_alone() {
+    for records in [0, 3] {
+        let disk = SimDisk::new();
+        let mut server = Server::on(&disk, MEMBER);
+        server.store.persist_epoch(EpochFile::Accepted, 2).unwrap();
+        server.write(&whole_history()[..records]).unwrap();
+        let inputs = crate::recovery::PlanInputs {
+            member: MEMBER,
+            random: [1, 2],
+            now: NOW,
+            is_forced: false,
+        };
+        let plan = StartPlan::read(&disk, &server.dir, inputs).unwrap();
+        assert_eq!(plan.has_lost_membership, records > 0);
+        let standalone = Server::start(&shared(&disk.after_kill()), STANDALONE);
+        assert_eq!(standalone.is_err(), records > 0);
+    }
+}
