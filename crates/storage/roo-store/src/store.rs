@@ -60,6 +60,9 @@ pub struct Store {
     /// The snapshots that existed at startup but weren't loaded. They may be incomplete without
     /// being damaged, because Apache's server leaves unfinished snapshots.
     pub(crate) unverified_snapshots: Vec<PathBuf>,
+    /// The epochs before which the start couldn't rule out a gap, each with the zxid that precedes it
+    /// in the files. A forced recovery accepts them, and a snapshot makes them obsolete.
+    pub(crate) unverified_predecessors: Vec<(u32, Zxid)>,
     /// How often the history has been truncated or replaced. It only grows, so a scrub can tell
     /// that its result is outdated.
     revision: u64,
@@ -98,6 +101,7 @@ impl Store {
             staged_lineage: None,
             meta: Arc::new(MetaFile::new(disk, dir.root(), meta)),
             unverified_snapshots: Vec::new(),
+            unverified_predecessors: Vec::new(),
             revision: 0,
         }
     }
@@ -344,6 +348,9 @@ impl Store {
             state.health.forced_at = Some(now);
         }
         (state.is_forced, state.inherited) = (true, self.last);
+        for (epoch, predecessor) in self.unverified_predecessors.drain(..) {
+            state.predecessors.insert(epoch, predecessor);
+        }
         state.witnessed.clear();
         self.save()
     }
@@ -395,6 +402,7 @@ impl Store {
         publish: impl FnOnce() -> Result<SnapshotFile, StoreError>,
     ) -> Result<SnapshotFile, StoreError> {
         self.revision += 1;
+        self.unverified_predecessors.clear();
         self.log.close_without_sync()?;
         let recovering = self.state.health.recovering;
         let proposed = self.meta.get().cluster.ensembles.proposed;

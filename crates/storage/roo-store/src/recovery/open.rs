@@ -409,6 +409,7 @@ impl<'a> Startup<'a> {
             self.plan.meta,
             last,
         );
+        store.unverified_predecessors = std::mem::take(&mut scan.unverified_predecessors);
         let is_damaged = scan.loss.is_some() || !scan.rejected.is_empty();
         let kept = is_damaged
             .then(|| quarantine(&mut store, disk, dir, settings, scan))

@@ -57,6 +57,8 @@ pub(super) struct Scan {
     pub(super) loss: Option<Loss>,
     /// The first epoch boundary at which a gap can't be ruled out.
     pub(super) unverified: Option<StoreError>,
+    /// Each epoch before which a gap can't be ruled out, with the zxid that precedes it in the files.
+    pub(super) unverified_predecessors: Vec<(u32, Zxid)>,
     /// Whether leaders may have truncated this history.
     is_truncatable: bool,
     predecessors_required_upto: Zxid,
@@ -277,6 +279,7 @@ impl Scan {
                 let what = format!("roo.state no longer shows whether {zxid} follows {before}");
                 self.unverified
                     .get_or_insert(StoreError::layout(record.file, what, REPAIR));
+                self.unverified_predecessors.push((zxid.epoch(), before));
                 return None;
             }
             Continuity::Unknown => {

@@ -765,3 +765,14 @@ fn a_member_with_a_part_of_its_first_leaders_history_does_not_serve_alone() {
         assert_eq!(standalone.is_err(), records > 0);
     }
 }
+
+#[test]
+fn an_unverified_history_stays_accepted_after_a_running_server_was_forced() {
+    let disk = disk_of(MEMBER);
+    remove(&disk, state_file::NAME);
+    let mut server = Server::on(&disk, MEMBER);
+    assert_eq!(server.cause(), Some(Cause::Unverified));
+    server.store.force_recovery(NOW).unwrap();
+    let server = Server::on(&disk.after_kill(), MEMBER);
+    assert_eq!((server.cause(), server.history), (None, whole_history()));
+}
