@@ -181,6 +181,12 @@ impl Ensemble {
         self.has_same_voting(other) && roles(self) == roles(other)
     }
 
+    /// Whether both have the same voters, groups and weights. Their observers may differ.
+    #[must_use]
+    pub fn has_same_voters(&self, other: &Self) -> bool {
+        self.has_same_voting(other) && self.voters().eq(other.voters())
+    }
+
     /// Whether both have the same groups and weights, or none.
     fn has_same_voting(&self, other: &Self) -> bool {
         match (&self.voting, &other.voting) {

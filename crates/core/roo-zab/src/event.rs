@@ -1,8 +1,10 @@
 //! Events: the input of the Zab state machine.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 
 use crate::batch::Batch;
@@ -114,6 +116,8 @@ pub enum Event {
         link: LinkId,
         /// The state's zxid.
         zxid: Zxid,
+        /// An ensemble that only the snapshot has revealed. It's stored as the proposed one.
+        proposed: Option<Arc<Ensemble>>,
     },
     /// [`crate::Effect::InstallSnapshot`] has failed; log and state are unchanged.
     SnapshotFailed { link: LinkId },

@@ -12,8 +12,10 @@ mod forcing;
 mod monitoring;
 mod queries;
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
@@ -261,9 +263,11 @@ impl Zab {
                 let position = self.server.log.position();
                 return self.begin_recovery(Cause::Divergence, position, effects);
             }
-            Event::SnapshotInstalled { link, zxid } => {
-                return self.on_installed(link, zxid, effects);
-            }
+            Event::SnapshotInstalled {
+                link,
+                zxid,
+                proposed,
+            } => return self.on_installed(link, zxid, proposed, effects),
             Event::SnapshotFailed { link } => {
                 self.server.log.on_install_failed();
                 self.server.forget_unlogged_ensemble(effects);
@@ -330,8 +334,17 @@ impl Zab {
         }
     }
 
-    fn on_installed(&mut self, link: LinkId, zxid: Zxid, effects: &mut Vec<Effect>) -> NextRole {
+    fn on_installed(
+        &mut self,
+        link: LinkId,
+        zxid: Zxid,
+        revealed: Option<Arc<Ensemble>>,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
         let server = &mut self.server;
+        if let Some(ensemble) = revealed {
+            server.membership.propose(&ensemble, effects);
+        }
         let proposed = server.membership.persisted_proposed();
         server.log.on_installed(zxid, proposed.map(|it| it.version));
         server.forget_unlogged_ensemble(effects);

@@ -19,7 +19,7 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
-use roo_store::snapshot_file::{SnapshotWriter, Trailer};
+use roo_store::snapshot_file::Trailer;
 use roo_store::store::Store;
 use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
@@ -150,7 +150,7 @@ pub trait Host {
     /// If it can't be written.
     fn write_dynamic_config(&mut self, change: EnsembleChange<'_>) -> Result<(), BoxedError>;
 
-    /// Copies the leader's snapshot at `zxid` to `file`, and returns the trailer that must end the file.
+    /// Passes the leader's snapshot at `zxid` to `write`, and returns the trailer that must end its file.
     ///
     /// # Errors
     /// If the snapshot is incomplete or damaged, or the disk fails.
@@ -158,7 +158,7 @@ pub trait Host {
         &mut self,
         source: Self::SnapshotSource,
         zxid: Zxid,
-        file: &mut SnapshotWriter,
+        write: impl FnMut(&[u8]) -> Result<(), StoreError>,
     ) -> Result<Trailer, ReceiveError>;
 
     /// Whether the tree in memory is that of a new server.

@@ -12,7 +12,7 @@ use roo_store::file_name::SnapshotFile;
 use roo_store::recovery::Loader;
 use roo_store::retention::{self, Exemptions};
 use roo_store::sim_disk::SimDisk;
-use roo_store::snapshot_file::{SnapshotWriter, Trailer};
+use roo_store::snapshot_file::Trailer;
 
 use super::{LoadedHistory, PURGE, data_dir, trailer};
 
@@ -76,9 +76,9 @@ impl Host for SimHost {
         &mut self,
         body: Vec<u8>,
         zxid: Zxid,
-        file: &mut SnapshotWriter,
+        mut write: impl FnMut(&[u8]) -> Result<(), StoreError>,
     ) -> Result<Trailer, ReceiveError> {
-        file.write(&body)?;
+        write(&body)?;
         Ok(trailer(zxid))
     }
 

@@ -177,7 +177,14 @@ impl World {
         let zxid = loaded.base;
         (process.applied, process.state_zxid) = (loaded.entries, zxid);
         self.replaced_log(server);
-        self.give(server, Event::SnapshotInstalled { link, zxid });
+        self.give(
+            server,
+            Event::SnapshotInstalled {
+                link,
+                zxid,
+                proposed: None,
+            },
+        );
     }
 
     /// A truncation or an installation is durable.

@@ -6,9 +6,13 @@
 //! marks the end of the nodes, and then [`SIGNATURE`]. The file's header, checksums and digest
 //! aren't sent. The next packet follows at once.
 //!
-//! Nothing is decoded here: loading the body shows whether it's valid.
+//! Only the data of `/zookeeper/config` is kept. Loading the body shows whether it's valid.
 
+use alloc::vec::Vec;
+
+use crate::ensemble::Ensemble;
 use crate::jute::{DecodeError, Result};
+use crate::path::CONFIG;
 
 /// The string at the end of the stream, with its length.
 pub const SIGNATURE: &[u8; 14] = b"\0\0\0\x0aBenWasHere";
@@ -22,8 +26,8 @@ const PERMS_SIZE: u64 = 4;
 /// The size of what follows a node's data: the key of its ACL, and its metadata.
 const NODE_TAIL_SIZE: u64 = 8 + 60;
 
-/// Finds the end of a snapshot that arrives in chunks of any size. Needs only constant memory, and
-/// looks at each byte at most once.
+/// Finds the end of a snapshot that arrives in chunks of any size. Keeps at most one field in
+/// memory, and looks at each byte at most once.
 #[derive(Clone, Debug)]
 pub struct SnapshotScanner {
     limit: u64,
@@ -40,6 +44,11 @@ pub struct SnapshotScanner {
     strings: u32,
     /// How many bytes of the signature have arrived.
     signature: usize,
+    /// The field that is being kept: a path as long as [`CONFIG`], or that node's data.
+    kept: Vec<u8>,
+    /// The full length of that field; 0 if the current one isn't kept.
+    kept_length: u64,
+    ensemble: Option<Ensemble>,
 }
 
 /// The next field that determines where the snapshot ends: a number of four bytes, or `PathByte`.
@@ -86,7 +95,16 @@ impl SnapshotScanner {
             acls: 0,
             strings: 0,
             signature: 0,
+            kept: Vec::new(),
+            kept_length: 0,
+            ensemble: None,
         }
+    }
+
+    /// The ensemble in `/zookeeper/config`, once that node has been scanned.
+    #[must_use]
+    pub const fn ensemble(&self) -> Option<&Ensemble> {
+        self.ensemble.as_ref()
     }
 
     /// Scans the next chunk of the stream.
@@ -98,6 +116,8 @@ impl SnapshotScanner {
         while !matches!(self.next, Field::End) {
             let skipped = usize::try_from(self.skip).map_or(rest.len(), |n| n.min(rest.len()));
             self.skip -= skipped as u64;
+            let missing = usize::try_from(self.kept_length).unwrap_or(usize::MAX) - self.kept.len();
+            self.kept.extend(rest.iter().take(skipped.min(missing)));
             let Some((byte, after)) = rest.get(skipped..).and_then(<[u8]>::split_first) else {
                 return Ok(ScanResult {
                     body: chunk.len(),
@@ -139,6 +159,13 @@ impl SnapshotScanner {
     }
 
     fn on_number(&mut self, value: i32) -> Result<()> {
+        let is_config = self.kept == CONFIG.as_bytes();
+        if matches!(self.next, Field::Path) && !self.kept.is_empty() {
+            let text = core::str::from_utf8(&self.kept);
+            self.ensemble = text.ok().and_then(|text| Ensemble::parse(text).ok());
+        }
+        self.kept.clear();
+        self.kept_length = 0;
         match self.next {
             Field::Sessions => {
                 self.skip = SESSION_SIZE * u64::from(count(value)?);
@@ -162,10 +189,16 @@ impl SnapshotScanner {
             Field::Path if value == 1 => self.next = Field::PathByte,
             Field::Path => {
                 self.skip = self.length(value)?;
+                if self.skip == CONFIG.len() as u64 {
+                    self.kept_length = self.skip;
+                }
                 self.next = Field::Data;
             }
             Field::Data => {
                 self.skip = self.length(value)? + NODE_TAIL_SIZE;
+                if is_config {
+                    self.kept_length = self.skip - NODE_TAIL_SIZE;
+                }
                 self.next = Field::Path;
             }
             Field::PathByte | Field::End => {}
@@ -204,7 +237,6 @@ fn count(value: i32) -> Result<u32> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
 
     use super::*;
 

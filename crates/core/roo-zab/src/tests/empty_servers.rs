@@ -274,7 +274,11 @@ fn a_snapshot_that_is_behind_the_history_begins_a_recovery() {
             &mut zab,
             [
                 Event::Received { link, message },
-                Event::SnapshotInstalled { link, zxid },
+                Event::SnapshotInstalled {
+                    link,
+                    zxid,
+                    proposed: None,
+                },
             ],
         );
         assert_eq!(zab.status().last_proposed, zxid);
@@ -391,4 +395,31 @@ fn a_quorum_that_needs_a_voter_with_initialize_begins_a_timeline() {
     world.advance(30_000);
     let start = world.zab(kept).status().last_branch.unwrap();
     assert_eq!(start.branch, Some(Branch::EmptyVoter));
+}
+
+#[test]
+fn a_learner_counts_an_ensemble_that_only_the_snapshot_has_revealed() {
+    let (mut zab, link, _) = after_a_failed_truncation(3);
+    let zxid = Zxid::new(3, 1);
+    let (message, proposed) = (
+        Message::Snap { zxid },
+        Some(ensemble(zxid.0, &[3, 4, 5], &[])),
+    );
+    handle(
+        &mut zab,
+        [
+            Event::Received { link, message },
+            Event::SnapshotInstalled {
+                link,
+                zxid,
+                proposed,
+            },
+            Event::LinkClosed { link },
+        ],
+    );
+    assert_eq!(zab.last_seen_ensemble().version, zxid.0);
+    assert_eq!(
+        zab.recovering().map(|it| it.cause),
+        Some(Cause::OldSnapshot)
+    );
 }

@@ -88,7 +88,11 @@ impl Victim {
                     zxid: delivered,
                 },
                 Effect::InstallSnapshot { link, zxid } if self.rng.bool() => {
-                    Event::SnapshotInstalled { link, zxid }
+                    Event::SnapshotInstalled {
+                        link,
+                        zxid,
+                        proposed: None,
+                    }
                 }
                 Effect::InstallSnapshot { link, .. } => Event::SnapshotFailed { link },
                 Effect::Link(_)

@@ -232,7 +232,11 @@ fn a_snapshot_leaves_it_open_whether_a_proposed_ensemble_is_in_the_history() {
     let (link, zxid) = (LinkId(2), Zxid::new(2, 8));
     zab.handle(
         Time(0),
-        Event::SnapshotInstalled { link, zxid },
+        Event::SnapshotInstalled {
+            link,
+            zxid,
+            proposed: None,
+        },
         &mut effects,
     );
     assert_eq!(

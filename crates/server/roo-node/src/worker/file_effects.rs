@@ -155,7 +155,7 @@ impl StorageWorker {
     }
 
     /// Durably records a change of the ensemble, before any later transaction can be durable.
-    fn record_ensemble(
+    pub(super) fn record_ensemble(
         &mut self,
         change: EnsembleChange<'_>,
         host: &mut impl Host,

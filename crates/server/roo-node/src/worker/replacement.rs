@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use roo_base::java_text::file_timestamp;
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
 use roo_proto::lineage::Ancestry;
+use roo_proto::quorum::snapshot_stream::SnapshotScanner;
 use roo_proto::recovery::Cause;
 use roo_store::error::StoreError;
 use roo_store::file_name::list_logs;
@@ -15,7 +17,7 @@ use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use roo_zab::Event;
 use roo_zab::message::LinkId;
 
-use super::{FatalError, Host, ReceiveError, StorageWorker};
+use super::{EnsembleChange, FatalError, Host, ReceiveError, StorageWorker};
 use crate::cleanup::{log_lost_writes, log_replaced_files, make_room};
 
 impl StorageWorker {
@@ -44,8 +46,18 @@ impl StorageWorker {
         source: H::SnapshotSource,
         host: &mut H,
     ) -> Result<Event, FatalError> {
-        let installed = match self.receive(zxid, source, host) {
+        let mut scanner = SnapshotScanner::new(self.config.max_record_bytes);
+        let received = self.receive(zxid, source, &mut scanner, host);
+        let proposed = scanner
+            .ensemble()
+            .filter(|it| self.is_unknown_reconfiguration(it, zxid));
+        let installed = match received {
             Ok((file, trailer)) => {
+                // Safety of order: Apache's leader names its ensemble only after the snapshot. A server
+                // that had the transaction without knowing the ensemble could lead with the old quorums.
+                if let Some(proposed) = proposed {
+                    self.record_ensemble(EnsembleChange::Propose(proposed), host)?;
+                }
                 host.without_snapshots(|host| self.replace_history(zxid, file, trailer, host))
             }
             Err(ReceiveError::Store(error)) => Err(error.into()),
@@ -58,20 +70,58 @@ impl StorageWorker {
             // Make room for the next start.
             make_room(self.disk.as_ref(), &self.dir, host.now());
         }
-        installed.map(|()| Event::SnapshotInstalled { link, zxid })
+        let proposed = proposed.cloned().map(Arc::new);
+        installed.map(|()| Event::SnapshotInstalled {
+            link,
+            zxid,
+            proposed,
+        })
     }
 
-    /// Writes the leader's snapshot under a temporary name.
+    /// Whether a snapshot at `zxid` brings the transaction of `ensemble`, which has other voters than
+    /// the files show. With a pending change, any snapshot makes the server recover until it adopts the
+    /// leader's epoch.
+    fn is_unknown_reconfiguration(&self, ensemble: &Ensemble, zxid: Zxid) -> bool {
+        let (record, stored) = (
+            Zxid(ensemble.version),
+            self.store.meta().get().cluster.ensembles,
+        );
+        let active = stored
+            .active
+            .as_ref()
+            .or_else(|| Some(&self.config.member.as_ref()?.ensemble));
+        record.counter() > 0
+            && self.store.last() < record
+            && record <= zxid
+            && active.is_some_and(|it| Zxid(it.version) < record && !it.has_same_voters(ensemble))
+            && stored
+                .proposed
+                .is_none_or(|it| Zxid(it.version).counter() == 0 && Zxid(it.version) < record)
+    }
+
+    /// Writes the leader's snapshot under a temporary name. If clients can change the ensemble, `scanner`
+    /// gets it, too.
     fn receive<H: Host>(
         &self,
         zxid: Zxid,
         source: H::SnapshotSource,
+        scanner: &mut SnapshotScanner,
         host: &mut H,
     ) -> Result<(SnapshotWriter, Trailer), ReceiveError> {
         let (disk, compression) = (Arc::clone(&self.disk), self.config.snapshot_compression);
         let mut file =
             SnapshotWriter::create_received(disk, &self.dir.snapshots, zxid, compression)?;
-        let trailer = host.receive_snapshot(source, zxid, &mut file)?;
+        let mut is_scanning = self
+            .config
+            .member
+            .as_ref()
+            .is_some_and(|it| it.reconfig_enabled);
+        let trailer = host.receive_snapshot(source, zxid, |bytes| {
+            // Loading the snapshot reports what is wrong with it.
+            is_scanning =
+                is_scanning && scanner.scan(bytes).is_ok() && scanner.ensemble().is_none();
+            file.write(bytes)
+        })?;
         Ok((file, trailer))
     }
 
@@ -167,3 +217,6 @@ impl StorageWorker {
         )?)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -18,7 +18,7 @@ use roo_replica::peer_message::SnapshotPart;
 use roo_state::state::State;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
-use roo_store::snapshot_file::{SnapshotWriter, Trailer};
+use roo_store::snapshot_file::Trailer;
 use roo_telemetry::disk_monitor::SyncTimer;
 
 use crate::client::listener::ClientListener;
@@ -97,10 +97,10 @@ impl Host for ServerHost {
         &mut self,
         slices: SnapshotSlices,
         zxid: Zxid,
-        file: &mut SnapshotWriter,
+        write: impl FnMut(&[u8]) -> Result<(), StoreError>,
     ) -> Result<Trailer, ReceiveError> {
         let slices = slices.ok_or_else(|| ReceiveError::Peer("the connection is closed".into()))?;
-        let digest = receive(&slices, file, &self.shared.sync_timer)?;
+        let digest = receive(&slices, write, &self.shared.sync_timer)?;
         let includes_zxid = self.shared.config.lock().serialize_last_processed_zxid;
         Ok(trailer(zxid, digest, includes_zxid))
     }
@@ -142,10 +142,10 @@ pub(crate) fn or_abort<T>(result: Result<T, FatalError>) -> T {
     })
 }
 
-/// Writes all slices to the file and returns the tree's digest.
+/// Passes all slices to `write`, and returns the tree's digest.
 fn receive(
     slices: &Receiver<SlicePart>,
-    file: &mut SnapshotWriter,
+    mut write: impl FnMut(&[u8]) -> Result<(), StoreError>,
     timer: &SyncTimer,
 ) -> Result<Option<u64>, ReceiveError> {
     let mut checksum = Hasher::new();
@@ -160,7 +160,7 @@ fn receive(
             SnapshotPart::Slice(bytes) => {
                 checksum.update(&bytes);
                 received += bytes.len() as u64;
-                file.write(&bytes)?;
+                write(&bytes)?;
             }
             SnapshotPart::End {
                 length,

@@ -104,7 +104,11 @@ impl Disk {
             }
             Op::Install(link, zxid, history) => {
                 self.install(zxid, history);
-                Event::SnapshotInstalled { link, zxid }
+                Event::SnapshotInstalled {
+                    link,
+                    zxid,
+                    proposed: None,
+                }
             }
             Op::Failed(link) => Event::SnapshotFailed { link },
             Op::File(FileEffect::PersistNextEnsemble { ensemble }) => {

@@ -1,0 +1,156 @@
+use roo_proto::ids::{ServerId, WallTime};
+use roo_proto::jute::{self, DecodeError};
+use roo_replica::durable_log::DurableLog;
+use roo_store::disk::Disk;
+use roo_store::file_name::{Compression, SnapshotFile};
+use roo_store::log::writer::LogOptions;
+use roo_store::recovery::Loader;
+use roo_store::sim_disk::{Crash, SimDisk};
+
+use super::*;
+use crate::config::{MemberConfig, NodeConfig};
+use crate::start::{Environment, Node, OnDamage, Startup, TreeSummary, open_dir};
+use crate::worker::BoxedError;
+
+/// A process that keeps nothing in memory, and gets snapshots in small pieces.
+struct Stateless;
+
+impl Loader for Stateless {
+    fn load_snapshot(&mut self, _: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError> {
+        Ok(file.zxid)
+    }
+    fn apply(&mut self, _: Zxid, _: &[u8]) -> Result<(), DecodeError> {
+        Ok(())
+    }
+    fn finish(&mut self) -> bool {
+        true
+    }
+}
+
+impl Host for Stateless {
+    type SnapshotSource = Vec<u8>;
+
+    fn now(&self) -> WallTime {
+        WallTime(1)
+    }
+    fn update_durable_log(&mut self, _: impl FnOnce(&mut DurableLog)) {}
+    fn without_snapshots<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        work(self)
+    }
+    fn purge(&mut self) {}
+    fn write_dynamic_config(&mut self, _: EnsembleChange<'_>) -> Result<(), BoxedError> {
+        Ok(())
+    }
+    fn receive_snapshot(
+        &mut self,
+        body: Vec<u8>,
+        _: Zxid,
+        write: impl FnMut(&[u8]) -> Result<(), StoreError>,
+    ) -> Result<Trailer, ReceiveError> {
+        body.chunks(7).try_for_each(write)?;
+        Ok(Trailer::default())
+    }
+    fn is_state_untouched(&self) -> bool {
+        true
+    }
+    fn drop_state(&mut self) {}
+    fn load_state(&mut self, _: &SnapshotFile) -> Result<(), StoreError> {
+        Ok(())
+    }
+}
+
+fn start(disk: &SimDisk) -> (Node, StorageWorker) {
+    let ensemble = Ensemble::parse("server.1=a:1:2\nserver.2=b:1:2\nversion=100000002").unwrap();
+    let member = MemberConfig {
+        me: ServerId(1),
+        endpoints: ensemble.endpoints(),
+        ensemble,
+        next_ensemble: None,
+        configured: None,
+        pending_list: None,
+        has_served: false,
+        reconfig_enabled: true,
+        is_unlisted_observer: false,
+        sync_enabled: true,
+        read_only_mode: false,
+    };
+    let config = NodeConfig {
+        data_dir: "/d".into(),
+        data_log_dir: "/d".into(),
+        creates_directories: true,
+        creates_database: true,
+        trusts_logs_alone: false,
+        log: LogOptions::default(),
+        max_record_bytes: 1000,
+        max_unapplied_bytes: 0,
+        max_batch_records: 1,
+        min_free_bytes: 0,
+        snapshot_compression: Compression::Plain,
+        purge: None,
+        member: Some(member),
+    };
+    let environment = Environment {
+        now: WallTime(1),
+        directory_ids: [1, 2],
+        empty_cluster_id: 3,
+        epoch_token: 4,
+    };
+    let (dir, disk) = (open_dir(&config, disk).unwrap(), Arc::new(disk.clone()));
+    let startup = Startup::new(disk, &dir, config, environment, OnDamage::Recover, &|_| {
+        false
+    });
+    let tree = TreeSummary {
+        nodes: 0,
+        is_untouched: true,
+    };
+    startup
+        .unwrap()
+        .load(&mut Stateless)
+        .unwrap()
+        .finish(tree)
+        .unwrap()
+}
+
+/// The body of a snapshot without sessions and ACLs.
+fn snapshot(nodes: &[(&str, &str)]) -> Vec<u8> {
+    let mut body = vec![0; 8];
+    for (path, data) in nodes {
+        jute::put_string(&mut body, path);
+        jute::put_string(&mut body, data);
+        body.extend([0; 68]);
+    }
+    jute::put_string(&mut body, "/");
+    body
+}
+
+#[test]
+fn a_reconfiguration_that_only_a_snapshot_reveals_survives_a_crash() {
+    for (counter, role, is_new) in [
+        (2, "participant", false),
+        (5, "participant", true),
+        (5, "observer", false),
+        (6, "participant", false),
+    ] {
+        let text = |counter| {
+            format!(
+                "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2:{role}\nversion=10000000{counter}"
+            )
+        };
+        let body = snapshot(&[
+            ("/of/the/same/size", &text(4)),
+            ("/zookeeper/config", &text(counter)),
+        ]);
+        let disk = SimDisk::new();
+        let (_node, mut worker) = start(&disk);
+        worker
+            .install(LinkId(2), Zxid::new(1, 5), body, &mut Stateless)
+            .unwrap();
+
+        let (node, _) = start(&disk.after_crash(Crash::Lost));
+        let proposed = node.config.member.unwrap().next_ensemble;
+        assert_eq!(
+            proposed.map(|it| it.version),
+            is_new.then_some(Zxid::new(1, counter).0)
+        );
+    }
+}
