@@ -1,4 +1,4 @@
-//! Returns free memory to the system while the process uses over half of its limit. Deleted nodes and sent
+//! Returns free memory to the system after growth, and often above half of the limit. Deleted nodes and sent
 //! replies leave holes in the heap that larger blocks can't use, and that no budget counts.
 
 use std::time::{Duration, Instant};
@@ -10,6 +10,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// as they take, and at least [`MIN_PAUSE`].
 const PAUSE_FACTOR: u32 = 20;
 const MIN_PAUSE: Duration = Duration::from_millis(500);
+
+/// The shortest time between trims while memory is plentiful.
+const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) struct HeapTrimmer {
     limit_bytes: u64,
@@ -31,15 +34,30 @@ impl HeapTrimmer {
     pub(super) fn poll(&mut self) -> Duration {
         let (began, bytes) = (Instant::now(), resident_bytes());
         self.lowest_bytes = self.lowest_bytes.min(bytes);
-        if bytes <= self.limit_bytes / 2 {
-            return Duration::MAX;
-        }
-        if began >= self.next_routine_trim || self.is_urgent(bytes) {
+        if self.is_due(began, bytes) {
             roo_os::memory::release_free_pages();
             self.lowest_bytes = resident_bytes();
             self.next_routine_trim = began + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
         }
-        POLL_INTERVAL
+        if self.is_plentiful(bytes) {
+            Duration::MAX
+        } else {
+            POLL_INTERVAL
+        }
+    }
+
+    const fn is_plentiful(&self, bytes: u64) -> bool {
+        bytes <= self.limit_bytes / 2
+    }
+
+    fn is_due(&self, now: Instant, bytes: u64) -> bool {
+        if self.is_plentiful(bytes) {
+            // Over hours, rare jobs touch ever more free pages, which stay resident.
+            now >= self.next_routine_trim + IDLE_PAUSE
+                && bytes > self.lowest_bytes + self.lowest_bytes / 32
+        } else {
+            now >= self.next_routine_trim || self.is_urgent(bytes)
+        }
     }
 
     /// Whether the process is close to its limit, and still growing.
@@ -56,6 +74,18 @@ fn resident_bytes() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn far_below_the_limit_only_growth_causes_a_trim_and_rarely() {
+        let trimmer = HeapTrimmer {
+            lowest_bytes: 100,
+            ..HeapTrimmer::new(1000)
+        };
+        let now = trimmer.next_routine_trim;
+        assert!(trimmer.is_due(now + IDLE_PAUSE, 110));
+        assert!(!trimmer.is_due(now + IDLE_PAUSE, 101));
+        assert!(!trimmer.is_due(now, 110));
+    }
 
     #[test]
     fn only_growth_near_the_limit_is_urgent() {
