@@ -5,6 +5,7 @@ pub mod volume;
 
 use std::ffi::OsString;
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::{FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use crate::cache::prepare_once;
 use crate::servers::{empty_dir, output_of, root};
 
 /// The size of the header of a log or a snapshot.
@@ -20,10 +22,42 @@ pub const HEADER: usize = 16;
 /// The size of the blocks that a disk loses.
 const BLOCK: usize = 4096;
 
+fn c_compiler() -> Command {
+    Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
+}
+
+/// A program that runs `program` with the libraries in `LD_PRELOAD`. The `roo` in packages is static and
+/// would ignore them, so that tests would pass without their faults.
+pub fn with_preloading(program: PathBuf) -> Result<PathBuf> {
+    let mut head = Vec::new();
+    if let Ok(file) = fs::File::open(&program) {
+        file.take(4096).read_to_end(&mut head)?;
+    }
+    let has_loader = head.windows(4).any(|it| it == b"/ld-");
+    if has_loader || !head.starts_with(b"\x7fELF") {
+        return Ok(program);
+    }
+    let program = fs::canonicalize(program)?.display().to_string();
+    let launcher = root()
+        .join("target/interop/launchers")
+        .join(program.replace('/', "_"));
+    let source = root().join("tests/roo-testkit/src/disk/launcher.c");
+    prepare_once(
+        &launcher.with_added_extension("stamp"),
+        &fs::read_to_string(&source)?,
+        || {
+            let mut compiler = c_compiler();
+            compiler.args(["-O1", "-pthread", &format!("-DPROGRAM={program:?}"), "-o"]);
+            output_of(compiler.arg(&launcher).arg(&source)).map(drop)
+        },
+    )?;
+    Ok(launcher)
+}
+
 /// Compiles a C file to a library for `LD_PRELOAD` in `dir`.
 pub fn preload_library(dir: &Path, source: &Path) -> Result<PathBuf> {
     let library = dir.join("library.so");
-    let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    let mut compiler = c_compiler();
     compiler.args(["-shared", "-fPIC", "-O1", "-o"]);
     output_of(compiler.arg(&library).arg(source).arg("-ldl"))?;
     Ok(library)

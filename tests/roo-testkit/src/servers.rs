@@ -290,7 +290,7 @@ impl Server {
                 java
             }
             None => {
-                let mut roo = Command::new(kind.program());
+                let mut roo = Command::new(crate::disk::with_preloading(kind.program())?);
                 roo.arg("server").arg(&base);
                 roo
             }
