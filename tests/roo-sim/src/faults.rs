@@ -2,6 +2,7 @@
 
 use std::io;
 
+use roo_zab::effect::TransferReason;
 use roo_zab::message::PeerState;
 use roo_zab::{Event, Zab};
 
@@ -168,7 +169,8 @@ impl World {
                 let server = self.rng.index(self.servers.len());
                 let to = self.servers[server].id;
                 if let Some(leader) = self.leader() {
-                    self.give(leader, Event::TransferLeadership { to });
+                    let reason = TransferReason::Requested;
+                    self.give(leader, Event::TransferLeadership { to, reason });
                 }
             }
         }

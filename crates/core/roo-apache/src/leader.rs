@@ -160,7 +160,7 @@ impl LeaderTranslator {
             Message::CommitAndActivate { zxid, .. } if zxid == Zxid::ZERO => {
                 return Err(TranslationError::Untranslatable);
             }
-            Message::CommitAndActivate { zxid, leader } => {
+            Message::CommitAndActivate { zxid, leader, .. } => {
                 let data = content::encode_activation(leader, &[]);
                 (PacketKind::CommitAndActivate, zxid, Some(data))
             }

@@ -18,6 +18,7 @@ use roo_proto::txn;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
+use roo_zab::effect::TransferReason;
 use roo_zab::{Message, PeerKind, Proposal};
 
 use crate::{TranslationError, Translator, copy_data, encode_packet};
@@ -138,7 +139,7 @@ impl LearnerTranslator {
             PacketKind::Commit => Message::Commit { zxid },
             PacketKind::CommitAndActivate => {
                 let (leader, _) = content::decode_activation(data)?;
-                Message::CommitAndActivate { zxid, leader }
+                reconfiguration_commit(zxid, leader)
             }
             PacketKind::InformAndActivate => {
                 let (leader, record) = content::decode_activation(data)?;
@@ -441,5 +442,14 @@ impl Translator for LearnerTranslator {
                 Err(TranslationError::Untranslatable)
             }
         }
+    }
+}
+
+/// Apache's leaders only name a successor in a reconfiguration.
+const fn reconfiguration_commit(zxid: Zxid, leader: ServerId) -> Message {
+    Message::CommitAndActivate {
+        zxid,
+        leader,
+        reason: TransferReason::Reconfiguration,
     }
 }

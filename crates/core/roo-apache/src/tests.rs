@@ -368,6 +368,7 @@ fn each_side_accepts_only_the_other_sides_packets() {
     let transfer = PeerMessage::Zab(Message::CommitAndActivate {
         zxid: Zxid::ZERO,
         leader: ServerId(2),
+        reason: roo_zab::effect::TransferReason::Requested,
     });
     let sent = pair.leader.send(transfer, &mut bytes);
     assert_eq!(sent, Err(TranslationError::Untranslatable));

@@ -13,12 +13,25 @@ use crate::event::EpochKind;
 use crate::message::{LinkId, Message, Notification, Proposal};
 
 /// Why a leader hands over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TransferReason {
-    /// See [`crate::Event::TransferLeadership`].
+    Reconfiguration,
     Requested,
+    Shutdown,
     SlowDisk,
     Priority,
+}
+
+impl fmt::Display for TransferReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Reconfiguration => "the membership has changed",
+            Self::Requested => "a leadership transfer was requested",
+            Self::Shutdown => "it is shutting down",
+            Self::SlowDisk => "its disk is slow or has stalled",
+            Self::Priority => "another server has a higher leaderPriority",
+        })
+    }
 }
 
 /// A handover that this server has completed.
@@ -81,8 +94,10 @@ pub enum CloseReason {
     StillConnected,
     /// The learner has sent too many requests at once.
     TooManyRequests,
-    /// The learner must reconnect in another role, or to another leader.
+    /// The learner must reconnect in another role.
     Reconfigured,
+    /// The leader has named a successor.
+    SteppingDown(TransferReason),
 }
 
 impl CloseReason {
@@ -126,7 +141,8 @@ impl fmt::Display for CloseReason {
             Self::Replaced => "it has reconnected",
             Self::StillConnected => "it is already connected",
             Self::TooManyRequests => "it sent too many requests at once",
-            Self::Reconfigured => "leadership was transferred, or the membership changed",
+            Self::Reconfigured => "the membership has changed",
+            Self::SteppingDown(_) => "the leader is stepping down",
         })
     }
 }

@@ -8,6 +8,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 
 use crate::batch::Batch;
+use crate::effect::TransferReason;
 use crate::forced_recovery::Order;
 use crate::message::{LinkId, Message, Notification, Proposal};
 
@@ -80,7 +81,10 @@ pub enum Event {
     /// An operator wants another server to lead, for example before this one is restarted. Ignored
     /// unless this server leads and `to` is a synchronised voter that could be elected. Dropped if
     /// that server doesn't answer within the heartbeat timeout.
-    TransferLeadership { to: ServerId },
+    TransferLeadership {
+        to: ServerId,
+        reason: TransferReason,
+    },
     /// The time from [`crate::Zab::next_deadline`] has come.
     DeadlineReached,
     /// This server was suspended, for example by a stopped process or a VM migration. Messages that

@@ -22,7 +22,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::lineage::Lineage;
 
-use crate::effect::{CloseReason, Effect, LinkEffect, Role};
+use crate::effect::{CloseReason, Effect, LinkEffect, Role, TransferReason};
 use crate::event::EpochKind;
 use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
@@ -102,6 +102,8 @@ pub(crate) struct Learner {
     timeout_ms: Option<u64>,
     /// Whether the leader had a quorum without this server at its last heartbeat.
     pub(crate) is_dispensable: bool,
+    /// Why the leader steps down, if it names a successor.
+    transfer_reason: TransferReason,
     /// Packets that arrived while the log was being truncated or the snapshot installed. Empty in
     /// all other stages.
     deferred_packets: VecDeque<Message>,
@@ -157,6 +159,7 @@ impl Learner {
             last_pong_at: server.now,
             timeout_ms: None,
             is_dispensable: false,
+            transfer_reason: TransferReason::Reconfiguration,
             deferred_packets: VecDeque::new(),
             unlogged: Vec::new(),
             records_to_drop: Vec::new(),

@@ -2,6 +2,7 @@
 //! between a learner and its leader. The transport defines their encoding.
 
 use crate::batch::Batch;
+use crate::effect::TransferReason;
 
 use alloc::sync::Arc;
 
@@ -201,6 +202,8 @@ pub enum Message {
         zxid: Zxid,
         /// The leader from now on.
         leader: ServerId,
+        /// Why the leader changes, if it does. Only used for logging.
+        reason: TransferReason,
     },
     /// Leader to observers: a committed transaction.
     Inform(Proposal),

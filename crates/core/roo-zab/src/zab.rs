@@ -294,13 +294,8 @@ impl Zab {
         let (RoleState::Leading(leader), server) = (&mut self.role_state, &mut self.server) else {
             return;
         };
-        if let Event::TransferLeadership { to } = event {
-            leader.on_transfer(
-                *to,
-                crate::effect::TransferReason::Requested,
-                server,
-                effects,
-            );
+        if let Event::TransferLeadership { to, reason } = event {
+            leader.on_transfer(*to, *reason, server, effects);
         } else if matches!(event, Event::PingNow) {
             leader.ping_now(server, effects);
         } else {

@@ -26,6 +26,7 @@ pub fn check(why: CloseReason) -> Result<(), String> {
         | CloseReason::Replaced
         | CloseReason::StillConnected
         | CloseReason::NeedsSnapshot
+        | CloseReason::SteppingDown(_)
         | CloseReason::Reconfigured => Ok(()),
     }
 }

@@ -13,7 +13,7 @@ use roo_proto::recovery::WitnessedZxids;
 
 use super::{Leader, LeaderStage, LearnerLink};
 use crate::batch::Batch;
-use crate::effect::{CloseReason, Effect, LinkEffect, Role};
+use crate::effect::{CloseReason, Effect, LinkEffect, Role, TransferReason};
 use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
@@ -386,7 +386,11 @@ fn commit_message(
     let zxid = proposal.zxid;
     match (learner.observer, successor) {
         (false, None) => Message::Commit { zxid },
-        (false, Some(leader)) => Message::CommitAndActivate { zxid, leader },
+        (false, Some(leader)) => Message::CommitAndActivate {
+            zxid,
+            leader,
+            reason: TransferReason::Reconfiguration,
+        },
         (true, None) => Message::Inform(proposal.clone()),
         (true, Some(leader)) => Message::InformAndActivate {
             proposal: proposal.clone(),

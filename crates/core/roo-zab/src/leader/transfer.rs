@@ -129,7 +129,11 @@ impl Leader {
         for link in links {
             // Apache's servers only know this message from reconfigurations. They ignore
             // the new leader, and hold an election when their link closes.
-            let message = Message::CommitAndActivate { zxid, leader };
+            let message = Message::CommitAndActivate {
+                zxid,
+                leader,
+                reason: transfer.reason,
+            };
             effects.push(Effect::Send { link, message });
         }
         self.stage = LeaderStage::Retiring { successor: leader };

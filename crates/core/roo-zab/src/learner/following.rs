@@ -21,7 +21,12 @@ impl Learner {
         match message {
             Message::Proposal(batch) => self.on_proposal(batch, server, effects),
             Message::Commit { zxid } => self.on_commit(zxid, self.leader, server, effects),
-            Message::CommitAndActivate { zxid, leader } => {
+            Message::CommitAndActivate {
+                zxid,
+                leader,
+                reason,
+            } => {
+                self.transfer_reason = reason;
                 self.on_commit(zxid, leader, server, effects)
             }
             Message::Inform(proposal) => {
@@ -87,11 +92,8 @@ impl Learner {
                 server.membership.activate(&ensemble, effects);
                 self.after_activation(leader, server, effects)
             }
-            // An operator has transferred the leadership.
-            None if leader != self.leader => {
-                self.close(CloseReason::Reconfigured, effects);
-                NextRole::Join(leader)
-            }
+            // The leader is handing over.
+            None if leader != self.leader => self.rejoin(leader, effects),
             None => NextRole::Stay,
         }
     }
@@ -109,7 +111,17 @@ impl Learner {
         if leader == self.leader && !role_changed {
             return NextRole::Stay;
         }
-        self.close(CloseReason::Reconfigured, effects);
+        self.rejoin(leader, effects)
+    }
+
+    /// Closes the link in order to join `leader`: a successor, or the same leader in another role.
+    pub(super) fn rejoin(&mut self, leader: ServerId, effects: &mut Vec<Effect>) -> NextRole {
+        let why = if leader == self.leader {
+            CloseReason::Reconfigured
+        } else {
+            CloseReason::SteppingDown(self.transfer_reason)
+        };
+        self.close(why, effects);
         NextRole::Join(leader)
     }
 

@@ -242,7 +242,12 @@ impl Learner {
                     .then(|| self.record_commit(zxid, server, effects))
             }
             Message::Commit { zxid } => self.record_commit(zxid, server, effects),
-            Message::CommitAndActivate { zxid, leader } => {
+            Message::CommitAndActivate {
+                zxid,
+                leader,
+                reason,
+            } => {
+                self.transfer_reason = reason;
                 self.record_activation(zxid, leader, server, effects)
             }
             Message::InformAndActivate { proposal, leader } => {
@@ -361,8 +366,7 @@ impl Learner {
         if let Some(ensemble) = server.log.ensemble_at(zxid) {
             server.membership.activate(&ensemble, effects);
         }
-        self.close(CloseReason::Reconfigured, effects);
-        NextRole::Join(leader)
+        self.rejoin(leader, effects)
     }
 
     /// Handles NEWLEADER: the learner now has the leader's whole history, and adopts it together

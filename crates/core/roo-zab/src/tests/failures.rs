@@ -114,7 +114,7 @@ fn a_former_leader_is_needed_until_its_successor_has_a_quorum_without_it() {
     let (mut world, [leader, successor, slow]) = ensemble_of();
     let before = world.epoch();
     world.held_disks.insert(slow);
-    world.handle(leader, Event::TransferLeadership { to: successor });
+    world.transfer(leader, successor);
     world.advance(300);
     assert_eq!(world.zab(leader).status().phase, Phase::Following);
     assert!(!world.zab(leader).is_dispensable());
@@ -137,13 +137,13 @@ fn a_transfer_waits_for_its_target_and_is_dropped_if_that_hangs() {
             world.held_disks.insert(target);
         }
         world.propose(leader, "second");
-        world.handle(leader, Event::TransferLeadership { to: target });
+        world.transfer(leader, target);
         world.advance(2 * TIMEOUT_MS);
         world.cut.clear();
         world.held_disks.clear();
         world.advance(2 * TIMEOUT_MS);
         assert_eq!((world.leader(), world.epoch()), (Some(leader), before));
-        world.handle(leader, Event::TransferLeadership { to: target });
+        world.transfer(leader, target);
         world.settle();
         assert_eq!(world.leader(), Some(target));
         // An epoch without records is no sign of a hanging disk.
@@ -251,7 +251,7 @@ fn a_server_with_priority_0_hands_over_at_once() {
     world.config.priority = 0;
     world.start(reluctant);
     world.advance(1_000);
-    world.handle(leader, Event::TransferLeadership { to: reluctant });
+    world.transfer(leader, reluctant);
     world.settle();
     assert_eq!(world.leader(), Some(reluctant));
     world.advance(2 * TIMEOUT_MS);

@@ -9,7 +9,7 @@ use fastrand::Rng;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::harness::{config, ensemble, follower_info, recovered, started};
-use crate::effect::{FileEffect, HistoryJob, LinkEffect};
+use crate::effect::{FileEffect, HistoryJob, LinkEffect, TransferReason};
 use crate::event::{EpochKind, History};
 use crate::message::RecoveryStatus;
 use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState, Vote};
@@ -197,7 +197,11 @@ impl Victim {
             7 => Message::Proposal(self.proposal().into()),
             8 | 9 => Message::Ack { zxid },
             10 => Message::Commit { zxid },
-            11 => Message::CommitAndActivate { zxid, leader },
+            11 => Message::CommitAndActivate {
+                zxid,
+                leader,
+                reason: TransferReason::Reconfiguration,
+            },
             12 => Message::InformAndActivate {
                 proposal: self.proposal(),
                 leader,

@@ -19,6 +19,7 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Recovering, WitnessedZxids};
 
+use crate::effect::TransferReason;
 use crate::event::History;
 use crate::message::RecoveryStatus;
 use crate::message::{LinkId, PeerKind, PeerState, Vote};
@@ -491,6 +492,12 @@ impl World {
 
     pub(super) fn connected(&self, a: ServerId, b: ServerId) -> bool {
         !self.cut.contains(&(a, b))
+    }
+
+    /// Requests a leadership transfer, as an operator would.
+    pub(super) fn transfer(&mut self, leader: ServerId, to: ServerId) {
+        let reason = TransferReason::Requested;
+        self.handle(leader, Event::TransferLeadership { to, reason });
     }
 
     pub(super) fn handle(&mut self, id: ServerId, event: Event) {

@@ -244,7 +244,7 @@ fn a_server_that_only_votes_in_a_proposed_ensemble_is_not_made_the_leader() {
     let zxid = world.zab(leader).next_zxid().unwrap();
     let next = ensemble(zxid.0, &[1, 2, 3, 4], &[]);
     world.propose_at(leader, zxid, "reconfig", Some(next));
-    world.handle(leader, Event::TransferLeadership { to: ServerId(4) });
+    world.transfer(leader, ServerId(4));
     world.settle();
     assert!(matches!(world.zab(leader).role(), Role::Leading { .. }));
 }

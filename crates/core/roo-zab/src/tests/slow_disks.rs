@@ -2,7 +2,6 @@
 
 use super::failures::ensemble_of;
 use super::harness::{Choice, World};
-use crate::Event;
 use crate::message::PeerState;
 
 /// Lets `ms` pass, after which every disk finishes the write that it was working on.
@@ -135,7 +134,7 @@ fn a_transfer_gives_a_slow_target_as_long_as_it_usually_takes() {
         world.held_disks.insert(target);
         world.propose(leader, "more");
         if transfers {
-            world.handle(leader, Event::TransferLeadership { to: target });
+            world.transfer(leader, target);
         }
         world.advance(2_000);
         world.held_disks.clear();
@@ -204,7 +203,7 @@ fn the_target_of_a_transfer_does_not_give_way_if_its_disk_is_as_slow_as_usual() 
     one_slow_write(&mut world, 1_500);
     world.held_disks.clear();
     world.advance(200);
-    world.handle(leader, Event::TransferLeadership { to: target });
+    world.transfer(leader, target);
     for _ in 0..3 {
         one_slow_write(&mut world, 1_500);
     }

@@ -14,8 +14,8 @@ use std::vec::Vec;
 use roo_proto::ids::{ServerId, Zxid};
 
 use super::harness::{World, config, ensemble};
+use crate::PeerKind;
 use crate::message::NO_VOTE;
-use crate::{Event, PeerKind};
 
 #[track_caller]
 fn check(name: &str) {
@@ -203,7 +203,7 @@ fn execute_one(world: &mut World, words: &[&str]) {
         ["reconfig", "voters", voters] => reconfigure(world, &ids(voters), &[]),
         ["transfer", to] => {
             let leader = world.leader().unwrap();
-            world.handle(leader, Event::TransferLeadership { to: id(to) });
+            world.transfer(leader, id(to));
             world.settle();
         }
         ["hold", from, to] => {

@@ -18,6 +18,7 @@ use roo_replica::peer_message::{
 };
 use roo_zab::Batch;
 use roo_zab::RecoveryStatus;
+use roo_zab::effect::TransferReason;
 use roo_zab::message::{PeerKind, PeerState, Report, Vote};
 use roo_zab::{Message, Notification, Proposal};
 
@@ -234,6 +235,7 @@ fn packet(kind: Kind) -> Result<PeerMessage> {
         Kind::CommitAndActivate(it) => Message::CommitAndActivate {
             zxid: Zxid(it.zxid),
             leader: ServerId(it.leader),
+            reason: transfer_reason(it.reason),
         },
         Kind::Inform(it) => Message::Inform(proposal(it)?),
         Kind::InformAndActivate(it) => {
@@ -264,6 +266,16 @@ fn packet(kind: Kind) -> Result<PeerMessage> {
         other => return replica_message(other),
     };
     Ok(PeerMessage::Zab(zab))
+}
+
+fn transfer_reason(number: i32) -> TransferReason {
+    match pb::TransferReason::try_from(number) {
+        Ok(pb::TransferReason::Reconfiguration) => TransferReason::Reconfiguration,
+        Ok(pb::TransferReason::Requested) | Err(_) => TransferReason::Requested,
+        Ok(pb::TransferReason::Shutdown) => TransferReason::Shutdown,
+        Ok(pb::TransferReason::SlowDisk) => TransferReason::SlowDisk,
+        Ok(pb::TransferReason::Priority) => TransferReason::Priority,
+    }
 }
 
 fn lineage(it: &pb::Lineage) -> Message {

@@ -12,6 +12,7 @@ use roo_proto::recovery::Position;
 use roo_replica::peer_message::ForwardedRequest;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
 use roo_zab::RecoveryStatus;
+use roo_zab::effect::TransferReason;
 use roo_zab::message::PeerState;
 use roo_zab::{Message, Notification, Proposal};
 
@@ -354,12 +355,11 @@ fn zab(message: Message) -> Kind {
         Message::Proposal(it) => batch(it.into_parts()),
         Message::Ack { zxid: Zxid(zxid) } => Kind::Ack(zxid),
         Message::Commit { zxid: Zxid(zxid) } => Kind::Commit(zxid),
-        Message::CommitAndActivate { zxid, leader } => {
-            Kind::CommitAndActivate(pb::CommitAndActivate {
-                zxid: zxid.0,
-                leader: leader.0,
-            })
-        }
+        Message::CommitAndActivate {
+            zxid,
+            leader,
+            reason,
+        } => commit_and_activate(zxid, leader, reason),
         Message::Inform(it) => Kind::Inform(proposal(it)),
         Message::InformAndActivate { proposal, leader } => inform_and_activate(proposal, leader),
         Message::NewLeader {
@@ -383,6 +383,21 @@ fn zab(message: Message) -> Kind {
         }),
         Message::Pong { round } => Kind::Pong(round),
     }
+}
+
+fn commit_and_activate(zxid: Zxid, leader: ServerId, reason: TransferReason) -> Kind {
+    let reason = match reason {
+        TransferReason::Reconfiguration => pb::TransferReason::Reconfiguration,
+        TransferReason::Requested => pb::TransferReason::Requested,
+        TransferReason::Shutdown => pb::TransferReason::Shutdown,
+        TransferReason::SlowDisk => pb::TransferReason::SlowDisk,
+        TransferReason::Priority => pb::TransferReason::Priority,
+    };
+    Kind::CommitAndActivate(pb::CommitAndActivate {
+        zxid: zxid.0,
+        leader: leader.0,
+        reason: reason.into(),
+    })
 }
 
 fn inform_and_activate(it: Proposal, leader: ServerId) -> Kind {

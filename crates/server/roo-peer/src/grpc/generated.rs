@@ -511,6 +511,9 @@ pub struct CommitAndActivate {
     /// Who leads from here on.
     #[prost(int64, tag = "2")]
     pub leader: i64,
+    /// Why the leader changes, if it does. Only used for logging.
+    #[prost(enumeration = "TransferReason", tag = "3")]
+    pub reason: i32,
 }
 /// INFORMANDACTIVATE.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -802,6 +805,47 @@ impl State {
             "FOLLOWING" => Some(Self::Following),
             "LEADING" => Some(Self::Leading),
             "OBSERVING" => Some(Self::Observing),
+            _ => None,
+        }
+    }
+}
+/// Why a leader steps down. Receivers treat unknown values as REQUESTED.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TransferReason {
+    /// The membership has changed.
+    Reconfiguration = 0,
+    /// An operator has requested a transfer.
+    Requested = 1,
+    /// The leader is shutting down.
+    Shutdown = 2,
+    /// The leader's disk is slow or has stalled.
+    SlowDisk = 3,
+    /// The successor has a higher `leaderPriority`.
+    Priority = 4,
+}
+impl TransferReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Reconfiguration => "RECONFIGURATION",
+            Self::Requested => "REQUESTED",
+            Self::Shutdown => "SHUTDOWN",
+            Self::SlowDisk => "SLOW_DISK",
+            Self::Priority => "PRIORITY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RECONFIGURATION" => Some(Self::Reconfiguration),
+            "REQUESTED" => Some(Self::Requested),
+            "SHUTDOWN" => Some(Self::Shutdown),
+            "SLOW_DISK" => Some(Self::SlowDisk),
+            "PRIORITY" => Some(Self::Priority),
             _ => None,
         }
     }

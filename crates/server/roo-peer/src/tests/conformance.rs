@@ -8,7 +8,7 @@ use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::proposal_of;
 use roo_replica::peer_message::{ForwardedRequest, ToLearner, Verdict};
-use roo_zab::effect::CloseReason;
+use roo_zab::effect::{CloseReason, TransferReason};
 use roo_zab::{Message, Proposal, RecoveryStatus};
 
 use super::certificates::Trusted;
@@ -225,7 +225,11 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         Message::Proposal(proposal_of(Zxid(-1), Vec::new().into()).into()),
         Message::Ack { zxid },
         Message::Commit { zxid },
-        Message::CommitAndActivate { zxid, leader },
+        Message::CommitAndActivate {
+            zxid,
+            leader,
+            reason: TransferReason::Reconfiguration,
+        },
         Message::Inform(proposal.clone()),
         Message::InformAndActivate { proposal, leader },
         Message::NewLeader { epoch: 7, ensemble },

@@ -10,6 +10,7 @@ use roo_proto::ids::ServerId;
 use roo_replica::Role;
 use roo_replica::event::Event;
 use roo_zab::Zab;
+use roo_zab::effect::TransferReason;
 use roo_zab::status::{LinkStatus, Phase, Status};
 
 use crate::admin::Admin;
@@ -49,13 +50,14 @@ pub(crate) fn transfer(
     to: ServerId,
     epoch: u32,
     deadline: Instant,
+    reason: TransferReason,
     why: &str,
 ) -> Leadership {
     admin
         .shared
         .events
         .info(format!("handing over leadership to server {}: {why}", to.0));
-    let event = Event::Zab(roo_zab::Event::TransferLeadership { to });
+    let event = Event::Zab(roo_zab::Event::TransferLeadership { to, reason });
     admin.shared.inbox.push(Input::Event(event));
     let mut has_stepped_down = false;
     await_zab(admin, deadline, Zab::status, |zab| {
@@ -111,6 +113,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             next.ok_or(NO_RESPONSE)?,
             zab.epoch,
             deadline,
+            TransferReason::Shutdown,
             "this server is stopping",
         ) == Leadership::Released
         {

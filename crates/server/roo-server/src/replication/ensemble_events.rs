@@ -84,7 +84,9 @@ fn cause_of_loss(
         {
             Some(handover) => {
                 let why = match handover.reason {
-                    TransferReason::Requested => "",
+                    TransferReason::Reconfiguration
+                    | TransferReason::Requested
+                    | TransferReason::Shutdown => "",
                     TransferReason::SlowDisk => ", whose disk is faster",
                     TransferReason::Priority => ", which has a higher priority",
                 };
@@ -99,10 +101,12 @@ fn cause_of_loss(
             ),
         },
         Role::Learning { leader, .. } => match (leader.0, close) {
-            (id, Some(CloseReason::Reconfigured)) => (
-                format!("server {id} transferred leadership or changed the membership"),
-                true,
-            ),
+            (id, Some(CloseReason::SteppingDown(reason))) => {
+                (format!("leader {id} is stepping down: {reason}"), true)
+            }
+            (id, Some(CloseReason::Reconfigured)) => {
+                (format!("server {id} changed the membership"), true)
+            }
             (id, Some(CloseReason::Silent)) => (format!("server {id} stopped answering"), false),
             (id, None | Some(CloseReason::RoleChanged)) => {
                 (format!("the connection to server {id} was closed"), false)

@@ -244,7 +244,10 @@ impl ReplicaMetrics {
     pub(super) fn log_closed_link(&self, link: LinkId, why: CloseReason) {
         self.role_events.on_link_closed(why);
         // The change of the role has a line of its own.
-        if matches!(why, CloseReason::RoleChanged | CloseReason::Reconfigured) {
+        if matches!(
+            why,
+            CloseReason::RoleChanged | CloseReason::Reconfigured | CloseReason::SteppingDown(_)
+        ) {
             return;
         }
         if why == CloseReason::TooManyRequests {

@@ -43,6 +43,7 @@ fn a_leader_hands_over_unless_the_others_are_no_quorum() {
     ensemble.await_ready().unwrap();
     let leader = ensemble.await_leader().unwrap();
     let log = stop(&mut ensemble, leader);
+    assert_contains(&log, "is stepping down: it is shutting down");
     assert_contains(&log, "in sync aren't a quorum");
 }
 

@@ -75,7 +75,7 @@ pub(super) fn message_text(from: ServerId, to: ServerId, message: &Message) -> S
         Message::Proposal(batch) => format!("PROPOSAL {}", short(batch.last())),
         Message::Ack { zxid } => format!("ACK {}", short(*zxid)),
         Message::Commit { zxid } => format!("COMMIT {}", short(*zxid)),
-        Message::CommitAndActivate { zxid, leader } => {
+        Message::CommitAndActivate { zxid, leader, .. } => {
             format!("COMMITANDACTIVATE {} leader {}", short(*zxid), leader.0)
         }
         Message::Inform(proposal) => format!("INFORM {}", short(proposal.zxid)),

@@ -6,6 +6,7 @@ use roo_proto::ids::ServerId;
 use roo_status::responses::Transfer;
 use roo_units::server_list;
 use roo_zab::Zab;
+use roo_zab::effect::TransferReason;
 use roo_zab::status::Phase;
 
 use super::{Context, Reply};
@@ -57,7 +58,8 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
         "requested by {}",
         client_name(call.principal.address, &call.principal.ids)
     );
-    let transfer = |to| handover::transfer(admin, to, zab.epoch, deadline, &why);
+    let reason = TransferReason::Requested;
+    let transfer = |to| handover::transfer(admin, to, zab.epoch, deadline, reason, &why);
     if let Some(to) = remaining.find(|to| transfer(**to) == handover::Leadership::Released) {
         return Reply::json(&Transfer { to: to.0 });
     }
