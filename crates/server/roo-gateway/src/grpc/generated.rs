@@ -7,7 +7,7 @@ pub struct Stat {
     pub mzxid: i64,
     #[prost(int64, tag = "3")]
     pub pzxid: i64,
-    /// In milliseconds since 1970, as `modified_at`.
+    /// In milliseconds since the Unix epoch, like `modified_at`.
     #[prost(int64, tag = "4")]
     pub created_at: i64,
     #[prost(int64, tag = "5")]
@@ -61,7 +61,7 @@ pub struct ChildrenRequest {
     /// `next` of the previous page.
     #[prost(string, tag = "2")]
     pub after: ::prost::alloc::string::String,
-    /// The most names, from 1 to 10,000; 1000 without this.
+    /// The maximum number of names, from 1 to 10,000 (default: 1000).
     #[prost(uint32, tag = "3")]
     pub limit: u32,
 }
@@ -98,7 +98,7 @@ pub struct CreateRequest {
     /// Deletes the node when its data hasn't been set for this long and it has no children.
     #[prost(uint64, optional, tag = "4")]
     pub ttl_ms: ::core::option::Option<u64>,
-    /// Without entries, everybody may do everything.
+    /// If empty, everyone has all permissions.
     #[prost(message, repeated, tag = "5")]
     pub acl: ::prost::alloc::vec::Vec<Permission>,
 }
@@ -115,7 +115,7 @@ pub struct SetRequest {
 /// A node that was created or changed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Written {
-    /// With the counter of a sequential node.
+    /// Includes the counter of a sequential node.
     #[prost(string, tag = "1")]
     pub path: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -259,7 +259,7 @@ pub struct FeedEvent {
 pub mod feed_event {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Event {
-        /// All nodes of the subtree follow, and then the position at which they were like this.
+        /// All nodes of the subtree follow, and then the position at which they were read.
         #[prost(message, tag = "1")]
         Listing(super::Listing),
         #[prost(message, tag = "2")]
@@ -274,7 +274,7 @@ pub mod feed_event {
 /// Opens a session, or resumes the one with this id and password.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Open {
-    /// How long the session lives without its stream. The servers may choose another time.
+    /// How long the session outlives its stream. The server may choose a different timeout.
     #[prost(uint64, tag = "1")]
     pub timeout_ms: u64,
     #[prost(int64, tag = "2")]
@@ -284,7 +284,7 @@ pub struct Open {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionRequest {
-    /// The reply has the same number.
+    /// The reply has the same id.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(
@@ -321,13 +321,13 @@ pub mod session_request {
         Multi(super::MultiRequest),
         #[prost(message, tag = "13")]
         WhoAmI(super::WhoAmIRequest),
-        /// The events have the number of this request.
+        /// The events have the id of this request.
         #[prost(message, tag = "14")]
         Watch(super::WatchRequest),
         /// Ends the session, and deletes its ephemeral nodes.
         #[prost(message, tag = "15")]
         Close(super::Close),
-        /// After `done`, the events have the number of this request. A failure ends them.
+        /// After `done`, the events have the id of this request. A failure ends the feed.
         #[prost(message, tag = "16")]
         Feed(super::FeedRequest),
     }
@@ -342,7 +342,7 @@ pub struct Failure {
     /// What has failed, and what to do.
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// The change may have been made, or may still be.
+    /// The change may have been applied, or may be applied later.
     #[prost(bool, tag = "3")]
     pub outcome_unknown: bool,
 }
@@ -397,7 +397,7 @@ pub enum Mode {
     /// Exists as long as its session.
     Ephemeral = 2,
     EphemeralSequential = 3,
-    /// The server deletes it some time after its last child.
+    /// The server deletes it some time after its last child is deleted.
     Container = 4,
 }
 impl Mode {

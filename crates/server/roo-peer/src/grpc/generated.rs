@@ -12,10 +12,10 @@ pub mod frame {
         /// The first frame in each direction, and only the first.
         #[prost(message, tag = "1")]
         Hello(super::Hello),
-        /// The only frame to a caller that is not served.
+        /// The only frame sent to a rejected caller.
         #[prost(message, tag = "2")]
         Refusal(super::Refusal),
-        /// The last frame of who ends a link on purpose.
+        /// The last frame from a server that closes a link deliberately.
         #[prost(message, tag = "3")]
         Close(super::Close),
         /// On election streams.
@@ -24,7 +24,7 @@ pub mod frame {
         /// On links: packets in order.
         #[prost(message, tag = "5")]
         Packets(super::Packets),
-        /// Before its Hello, the acceptor wants the caller to prove the secret of the ensemble.
+        /// Sent before the acceptor's Hello: asks the caller to prove that it knows the shared secret.
         #[prost(message, tag = "6")]
         Challenge(super::Challenge),
         /// The caller's answer.
@@ -41,7 +41,7 @@ pub mod frame {
         Answer(super::Answer),
     }
 }
-/// What the caller wants to know, for people who look at the ensemble. The server defines the text.
+/// A diagnostic query on behalf of an operator. The server defines its format.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Question {
     /// At most 16 KiB.
@@ -55,128 +55,128 @@ pub struct Answer {
     #[prost(bytes = "bytes", tag = "1")]
     pub text: ::prost::bytes::Bytes,
 }
-/// Who speaks.
+/// Identifies the sender.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
-    /// Of another number are servers that do not understand each other.
+    /// Servers with different major versions are incompatible.
     #[prost(uint32, tag = "1")]
     pub major: u32,
-    /// A higher one knows more kinds of packets and sends them only to those that know them.
+    /// Later minor versions add kinds of packets, which are only sent to peers that support them.
     #[prost(uint32, tag = "2")]
     pub minor: u32,
-    /// Which ensemble the speaker belongs to, if it knows.
+    /// The sender's ensemble, if known.
     #[prost(fixed64, optional, tag = "3")]
     pub identity: ::core::option::Option<u64>,
-    /// The speaker's id.
+    /// The sender's id.
     #[prost(int64, tag = "4")]
     pub from: i64,
-    /// The id of the server it means to speak to.
+    /// The id of the intended receiver.
     #[prost(int64, tag = "5")]
     pub to: i64,
     /// What the stream is for.
     #[prost(enumeration = "Purpose", tag = "6")]
     pub purpose: i32,
-    /// Version of the ensemble in force at the speaker.
+    /// The version of the sender's active ensemble.
     #[prost(int64, tag = "7")]
     pub config_version: i64,
-    /// The speaker's software and its version, for people.
+    /// The sender's software and version, for display.
     #[prost(string, tag = "8")]
     pub software: ::prost::alloc::string::String,
-    /// The history that the speaker's files hold; absent in servers that don't know such a thing.
+    /// The history in the sender's files; absent if the sender doesn't track it.
     #[prost(message, optional, tag = "9")]
     pub history: ::core::option::Option<History>,
-    /// Of a caller that can prove the secret of the ensemble: 32 random bytes.
+    /// 32 random bytes, if the sender is a caller that has the shared secret.
     #[prost(bytes = "bytes", tag = "10")]
     pub nonce: ::prost::bytes::Bytes,
-    /// Of an acceptor whose challenge was answered: its own proof.
+    /// The acceptor's own proof, once the caller has answered its challenge.
     #[prost(message, optional, tag = "11")]
     pub proof: ::core::option::Option<Proof>,
     /// The first token of a caller that logs in, and the last one of the acceptor.
     #[prost(message, optional, tag = "12")]
     pub login: ::core::option::Option<Login>,
-    /// The members that the speaker knows to have the secret. Counts only once the speaker has proved it.
+    /// The members known to have the secret. Ignored until the sender has proved that it has it, too.
     #[prost(int64, repeated, tag = "13")]
     pub proven: ::prost::alloc::vec::Vec<i64>,
-    /// The speaker's client port without TLS, for operators' tools; 0 if it has none.
+    /// The sender's plaintext client port, for operators' tools; 0 if it has none.
     #[prost(uint32, tag = "14")]
     pub client_port: u32,
     /// The same with TLS.
     #[prost(uint32, tag = "15")]
     pub secure_client_port: u32,
-    /// A random number that the speaker chooses at each start.
+    /// A random number that the sender chooses at each start.
     #[prost(fixed64, tag = "60")]
     pub instance: u64,
 }
-/// A history, as servers know it from each other.
+/// Identifies a transaction history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct History {
     /// A random number.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// Every later leader of it has the same number.
+    /// All later leaders of this history keep the same id.
     #[prost(bool, tag = "2")]
     pub settled: bool,
-    /// The number was chosen while the history was empty.
+    /// The id was chosen while the history was empty.
     #[prost(bool, tag = "3")]
     pub original: bool,
 }
-/// The acceptor has the secret of the ensemble.
+/// Sent by an acceptor that has the shared secret.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Challenge {
     /// 32 random bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub nonce: ::prost::bytes::Bytes,
 }
-/// Shows that the speaker knows the secret, for this stream only.
+/// Proves that the sender knows the secret. Only valid for this stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Proof {
-    /// HMAC-SHA-256 with each line of its file; one must be right.
+    /// One HMAC-SHA-256 for each line of the secret file; at least one must match.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub macs: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// A part of a login.
+/// One step of a login.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Login {
-    /// A token of SASL (RFC 4422).
+    /// A SASL token (RFC 4422).
     #[prost(bytes = "bytes", tag = "1")]
     pub token: ::prost::bytes::Bytes,
 }
-/// Why a stream is not served. What it means in the case at hand is said by both Hellos.
+/// Rejects a stream. The two Hellos provide the details.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refusal {
-    /// Why.
+    /// Why the stream was rejected.
     #[prost(enumeration = "Reason", tag = "1")]
     pub reason: i32,
-    /// Of who refuses.
+    /// The Hello of the server that rejects it.
     #[prost(message, optional, tag = "2")]
     pub hello: ::core::option::Option<Hello>,
 }
-/// The end of a link, on purpose.
+/// Closes a link deliberately.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Close {
-    /// Why, for people.
+    /// A human-readable reason.
     #[prost(string, tag = "1")]
     pub why: ::prost::alloc::string::String,
 }
 /// An election message.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Notification {
-    /// Of the vote.
+    /// The candidate's epoch.
     #[prost(uint32, tag = "1")]
     pub peer_epoch: u32,
-    /// Of the vote.
+    /// The candidate's last zxid.
     #[prost(sfixed64, tag = "2")]
     pub zxid: i64,
-    /// Of the vote; the least int64 is nobody.
+    /// The candidate's id; the minimum int64 means no vote.
     #[prost(sfixed64, tag = "3")]
     pub leader: i64,
     /// The round of the election.
     #[prost(uint64, tag = "4")]
     pub round: u64,
-    /// What the sender does.
+    /// The sender's state.
     #[prost(enumeration = "State", tag = "5")]
     pub state: i32,
-    /// The ensemble in force at the sender.
+    /// The sender's active ensemble.
     #[prost(message, optional, tag = "6")]
     pub ensemble: ::core::option::Option<Ensemble>,
     /// Only if the sender is recovering: the latest position that it is known to have reached.
@@ -201,11 +201,11 @@ pub struct Report {
     /// No quorum can connect to it.
     #[prost(bool, tag = "3")]
     pub is_cut_off: bool,
-    /// An operator has accepted there that writes are lost.
+    /// An operator has forced its recovery, accepting the loss of writes.
     #[prost(bool, tag = "4")]
     pub is_forced: bool,
 }
-/// How far a history goes.
+/// The end of a history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
     /// The current epoch.
@@ -218,13 +218,13 @@ pub struct Position {
 /// The configured servers.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ensemble {
-    /// zxid of the reconfiguration that put it in force.
+    /// The zxid of the reconfiguration that activated it.
     #[prost(sfixed64, tag = "1")]
     pub version: i64,
     /// At least one, with different ids.
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<Member>,
-    /// Quorums are weighed by groups.
+    /// Whether quorums use groups and weights.
     #[prost(bool, tag = "3")]
     pub hierarchical: bool,
     /// Only with `hierarchical`.
@@ -259,7 +259,7 @@ pub struct Member {
 /// An address of a member's peer ports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Address {
-    /// Name or literal.
+    /// A host name or an IP address.
     #[prost(string, tag = "1")]
     pub host: ::prost::alloc::string::String,
     /// At most 65535.
@@ -272,7 +272,7 @@ pub struct Address {
 /// An address for clients.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientAddress {
-    /// Name or literal.
+    /// A host name or an IP address.
     #[prost(string, tag = "1")]
     pub host: ::prost::alloc::string::String,
     /// At most 65535.
@@ -285,7 +285,7 @@ pub struct Group {
     /// Its number.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Who is in it.
+    /// The ids of its members.
     #[prost(int64, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<i64>,
 }
@@ -295,7 +295,7 @@ pub struct Weight {
     /// The voter.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// How much it counts.
+    /// The weight of its vote.
     #[prost(uint64, tag = "2")]
     pub weight: u64,
 }
@@ -306,7 +306,7 @@ pub struct Packets {
     #[prost(message, repeated, tag = "1")]
     pub packets: ::prost::alloc::vec::Vec<Packet>,
 }
-/// Everything that travels on a link; the names of Zab's packets are Java's.
+/// A message on a link. Zab's packets have the same names as in Java.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Packet {
     #[prost(
@@ -325,7 +325,7 @@ pub mod packet {
         LeaderInfo(super::LeaderInfo),
         #[prost(message, tag = "3")]
         AckEpoch(super::AckEpoch),
-        /// The end of the difference.
+        /// The last zxid of the diff.
         #[prost(sfixed64, tag = "4")]
         Diff(i64),
         /// The last zxid to keep.
@@ -374,7 +374,7 @@ pub mod packet {
         Revalidated(super::Revalidated),
         #[prost(message, tag = "24")]
         Touched(super::Touched),
-        /// The learner's number for the question.
+        /// A request id, chosen by the learner.
         #[prost(uint64, tag = "25")]
         ReadIndex(u64),
         #[prost(message, tag = "26")]
@@ -402,7 +402,7 @@ pub mod packet {
         Lineage(super::Lineage),
     }
 }
-/// Nothing.
+/// A packet without a payload.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Empty {}
 /// LEADERINFO.
@@ -450,13 +450,13 @@ pub struct FollowerInfo {
     /// The accepted epoch.
     #[prost(uint32, tag = "1")]
     pub accepted_epoch: u32,
-    /// Version of the ensemble in force there.
+    /// The version of the learner's active ensemble.
     #[prost(sfixed64, tag = "2")]
     pub config_version: i64,
     /// OBSERVERINFO.
     #[prost(bool, tag = "3")]
     pub observer: bool,
-    /// What the operator's configuration lists there, unless requests change the ensemble.
+    /// The ensemble in the learner's configuration, unless membership is changed through requests.
     #[prost(message, optional, tag = "4")]
     pub configured: ::core::option::Option<Ensemble>,
     /// It may have lost records or promises.
@@ -482,13 +482,13 @@ pub struct AckEpoch {
 /// PROPOSAL, INFORM.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Proposal {
-    /// Its place.
+    /// The transaction's zxid.
     #[prost(sfixed64, tag = "1")]
     pub zxid: i64,
-    /// Header, body and digest, as they stand in the log.
+    /// Header, body and digest, as stored in the log.
     #[prost(bytes = "bytes", tag = "2")]
     pub txn: ::prost::bytes::Bytes,
-    /// What it puts in force, for reconfigurations.
+    /// The new ensemble, if this is a reconfiguration.
     #[prost(message, optional, tag = "3")]
     pub ensemble: ::core::option::Option<Ensemble>,
 }
@@ -505,10 +505,10 @@ pub struct Batch {
 /// COMMITANDACTIVATE.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitAndActivate {
-    /// Of the reconfiguration.
+    /// The reconfiguration's zxid, or 0 for a leadership transfer.
     #[prost(sfixed64, tag = "1")]
     pub zxid: i64,
-    /// Who leads from here on.
+    /// The leader from now on.
     #[prost(int64, tag = "2")]
     pub leader: i64,
     /// Why the leader changes, if it does. Only used for logging.
@@ -521,7 +521,7 @@ pub struct InformAndActivate {
     /// The reconfiguration.
     #[prost(message, optional, tag = "1")]
     pub proposal: ::core::option::Option<Proposal>,
-    /// Who leads from here on.
+    /// The leader from now on.
     #[prost(int64, tag = "2")]
     pub leader: i64,
 }
@@ -535,10 +535,10 @@ pub struct NewLeader {
     #[prost(message, optional, tag = "2")]
     pub ensemble: ::core::option::Option<Ensemble>,
 }
-/// PING of the leader.
+/// PING from the leader.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ping {
-    /// Counts the rounds.
+    /// The number of this round of pings.
     #[prost(uint64, tag = "1")]
     pub round: u64,
     /// The last zxid proposed.
@@ -564,10 +564,10 @@ pub struct Witnessed {
 /// The end of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SliceEnd {
-    /// Bytes of all the slices.
+    /// The total size of the slices in bytes.
     #[prost(uint64, tag = "1")]
     pub length: u64,
-    /// CRC-32 (IEEE) of them.
+    /// Their CRC-32 (IEEE).
     #[prost(fixed32, tag = "2")]
     pub crc32: u32,
     /// The tree's digest, if digests are kept.
@@ -577,71 +577,71 @@ pub struct SliceEnd {
 /// Writes that a learner forwards, from connections with the same identities.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Requests {
-    /// For each, in jute: session (long), xid (int), operation (int), and the body behind the header (buffer).
+    /// Each request in jute: session (long), xid (int), operation (int), and body without header (buffer).
     #[prost(bytes = "bytes", tag = "1")]
     pub requests: ::prost::bytes::Bytes,
     /// The identities.
     #[prost(message, repeated, tag = "2")]
     pub ids: ::prost::alloc::vec::Vec<Identity>,
 }
-/// Who somebody is.
+/// An authenticated identity of a client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Identity {
-    /// Of authentication.
+    /// The authentication scheme.
     #[prost(string, tag = "1")]
     pub scheme: ::prost::alloc::string::String,
-    /// In the scheme.
+    /// The id within that scheme.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
 }
-/// REVALIDATE of the learner.
+/// REVALIDATE from the learner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revalidate {
-    /// Which.
+    /// The session id.
     #[prost(sfixed64, tag = "1")]
     pub session: i64,
-    /// Its timeout, ms.
+    /// The session timeout in ms.
     #[prost(int32, tag = "2")]
     pub timeout_ms: i32,
 }
-/// REVALIDATE of the leader.
+/// REVALIDATE from the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revalidated {
-    /// Which.
+    /// The session id.
     #[prost(sfixed64, tag = "1")]
     pub session: i64,
-    /// Whether it lives.
+    /// Whether the session is still alive.
     #[prost(bool, tag = "2")]
     pub valid: bool,
-    /// The last transaction that the leader had decided before: those up to here are for requests
-    /// that the session sent elsewhere.
+    /// The last transaction that the leader had ordered. Transactions up to this one belong to requests
+    /// that the session sent over earlier connections.
     #[prost(sfixed64, tag = "3")]
     pub after: i64,
 }
-/// Sessions that were heard from.
+/// Recently active sessions.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Touched {
-    /// Pairwise with `timeouts_ms`.
+    /// In the same order as `timeouts_ms`.
     #[prost(sfixed64, repeated, tag = "1")]
     pub sessions: ::prost::alloc::vec::Vec<i64>,
-    /// Pairwise with `sessions`.
+    /// In the same order as `sessions`.
     #[prost(int32, repeated, tag = "2")]
     pub timeouts_ms: ::prost::alloc::vec::Vec<i32>,
 }
 /// The answer to a read_index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexed {
-    /// The learner's number for the question.
+    /// The id from the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Up to where must be applied.
+    /// The learner must apply transactions up to this zxid before it reads.
     #[prost(sfixed64, tag = "2")]
     pub zxid: i64,
 }
 /// The answer to a digest_request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Digest {
-    /// That of the request.
+    /// The zxid from the request.
     #[prost(sfixed64, tag = "1")]
     pub zxid: i64,
     /// Absent if digests are disabled.
@@ -651,7 +651,7 @@ pub struct Digest {
 /// The result for a learner's digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DigestVerdict {
-    /// That of the request.
+    /// The zxid from the request.
     #[prost(sfixed64, tag = "1")]
     pub zxid: i64,
     /// What the comparison has shown so far.
@@ -666,9 +666,9 @@ pub enum Purpose {
     Unspecified = 0,
     /// The caller's notifications.
     Election = 1,
-    /// A link of a learner to its leader.
+    /// A link from a learner to its leader.
     Follow = 2,
-    /// Questions of the caller, one after the other.
+    /// The caller's questions, one at a time.
     Ask = 3,
 }
 impl Purpose {
@@ -695,7 +695,7 @@ impl Purpose {
         }
     }
 }
-/// Why a stream is not served.
+/// Why a stream was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Reason {
@@ -703,23 +703,23 @@ pub enum Reason {
     Unspecified = 0,
     /// Hello.to is another server.
     WrongId = 1,
-    /// Both have one id.
+    /// Both servers have the same id.
     SameId = 2,
     /// The identities differ.
     OtherEnsemble = 3,
-    /// The caller is not in the ensemble in force.
+    /// The caller isn't a member of the active ensemble.
     NotAMember = 4,
-    /// Hello.major is lower than understood.
+    /// Hello.major is older than the acceptor supports.
     TooOld = 5,
-    /// Hello.major is higher than understood.
+    /// Hello.major is newer than the acceptor supports.
     TooNew = 6,
-    /// The caller must prove the secret of the ensemble, and cannot.
+    /// The shared secret is required, but the caller doesn't have it.
     NoSecret = 7,
-    /// The caller has another secret.
+    /// The caller has a different secret.
     WrongSecret = 8,
-    /// The caller's certificate names no host of the member that it claims to be.
+    /// The caller's certificate doesn't match any host of the member that it claims to be.
     WrongCertificate = 9,
-    /// The caller must log in, and doesn't.
+    /// A login is required, but the caller didn't attempt one.
     NoLogin = 10,
     /// The caller's login has failed.
     WrongLogin = 11,
@@ -768,19 +768,19 @@ impl Reason {
         }
     }
 }
-/// What a server does. Java: ServerState, with its numbers one higher.
+/// A server's state. Java: ServerState, whose numbers are one lower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum State {
     /// Never sent.
     Unspecified = 0,
-    /// It looks for a leader.
+    /// Looking for a leader.
     Looking = 1,
-    /// It follows one.
+    /// Following a leader.
     Following = 2,
-    /// It is the leader.
+    /// Leading the ensemble.
     Leading = 3,
-    /// It learns without a vote.
+    /// Following a leader without voting.
     Observing = 4,
 }
 impl State {
@@ -856,11 +856,11 @@ impl TransferReason {
 pub enum Verdict {
     /// Never sent.
     Unspecified = 0,
-    /// It's that of a quorum or, as long as no quorum agrees, that of the leader.
+    /// The digest matches a quorum's or, as long as no quorum agrees, the leader's.
     Confirmed = 1,
-    /// It differs, but nothing may be replaced.
+    /// The digest differs, but the learner must not replace its data.
     Disputed = 2,
-    /// A quorum has another one.
+    /// A quorum agrees on a different digest.
     Diverged = 3,
 }
 impl Verdict {
@@ -898,7 +898,7 @@ pub mod peer_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The one service of the peer port.
+    /// The only service on the peer port.
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1019,7 +1019,7 @@ pub mod peer_server {
             request: tonic::Request<tonic::Streaming<super::Frame>>,
         ) -> std::result::Result<tonic::Response<Self::LinkStream>, tonic::Status>;
     }
-    /// The one service of the peer port.
+    /// The only service on the peer port.
     #[derive(Debug)]
     pub struct PeerServer<T> {
         inner: Arc<T>,
