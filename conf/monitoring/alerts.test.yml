@@ -32,7 +32,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rookeeper, instance: zk2}
             exp_annotations:
-              summary: The server zk2 doesn't answer.
+              summary: The server zk2 isn't responding.
               runbook: operations/alerts.html#rookeeperserverdown
       - alertname: RooKeeperNextFailureStopsEnsemble
         eval_time: 12m
@@ -128,7 +128,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: zk1}
             exp_annotations:
-              summary: The server zk1 leads, but so does another one.
+              summary: The server zk1 and another server are both acting as leader.
               runbook: operations/alerts.html#rookeepertwoleaders
 
   # Two ensembles don't cover for each other.
@@ -162,7 +162,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rookeeper, instance: zk2}
             exp_annotations:
-              summary: The server zk2 runs, but doesn't find the ensemble's leader.
+              summary: The server zk2 is running, but can't find the ensemble's leader.
               runbook: operations/alerts.html#rookeeperserveralone
       - alertname: RooKeeperElections
         eval_time: 5m
@@ -240,7 +240,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: zk1}
             exp_annotations:
-              summary: The data of zk1 differs from that of another server, and no majority has decided.
+              summary: The data of zk1 differs from another server's, and no majority agrees on either.
               runbook: operations/alerts.html#rookeeperdatadiffers
       - alertname: RooKeeperSnapshotsFail
         eval_time: 10m
@@ -299,11 +299,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: zk1}
             exp_annotations:
-              summary: The server zk1 refuses writes.
+              summary: The server zk1 is rejecting writes.
               runbook: &refused operations/alerts.html#rookeeperwritesrefused
           - exp_labels: {severity: critical, instance: zk2}
             exp_annotations:
-              summary: The server zk2 refuses writes.
+              summary: The server zk2 is rejecting writes.
               runbook: *refused
       - alertname: RooKeeperMemoryAlmostFull
         eval_time: 9m
@@ -360,14 +360,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: zk1}
             exp_annotations:
-              summary: The server zk1 refuses connections, because of a limit.
+              summary: The server zk1 has reached a limit and is rejecting connections.
               runbook: operations/alerts.html#rookeeperclientsrefused
       - alertname: RooKeeperFewFileDescriptors
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: zk1}
             exp_annotations:
-              summary: The server zk1 can soon accept no more connections.
+              summary: The server zk1 is running out of file descriptors.
               runbook: operations/alerts.html#rookeeperfewfiledescriptors
       - alertname: RooKeeperSessionsExpire
         eval_time: 9m
@@ -376,7 +376,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rookeeper}
             exp_annotations:
-              summary: Many clients lose their sessions.
+              summary: Many clients are losing their sessions.
               runbook: operations/alerts.html#rookeepersessionsexpire
       - alertname: RooKeeperClientLeaks
         eval_time: 40m
@@ -415,7 +415,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: zk1}
             exp_annotations:
-              summary: The server zk1 can't save changes in its backup.
+              summary: The server zk1 can't back up changes.
               runbook: operations/alerts.html#rookeeperbackupfails
       - alertname: RooKeeperBackupOld
         eval_time: 18m
@@ -471,5 +471,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: zk1, limit: change_history}
             exp_annotations:
-              summary: Clients of zk1 keep needing changes that it no longer has.
+              summary: Clients of zk1 keep requesting changes that it no longer has.
               runbook: operations/alerts.html#rookeeperchangesmissed

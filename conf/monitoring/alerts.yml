@@ -3,7 +3,7 @@
 # label "ensemble", or their own namespace.
 #
 # severity: critical = wake somebody up, warning = look at it during the day.
-# runbook: what to do, in the book of RooKeeper.
+# runbook: what to do, in the RooKeeper book.
 groups:
   - name: rookeeper
     rules:
@@ -35,7 +35,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The server {{ $labels.instance }} doesn't answer.
+          summary: The server {{ $labels.instance }} isn't responding.
           runbook: operations/alerts.html#rookeeperserverdown
 
       - alert: RooKeeperServerAlone
@@ -46,7 +46,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The server {{ $labels.instance }} runs, but doesn't find the ensemble's leader.
+          summary: The server {{ $labels.instance }} is running, but can't find the ensemble's leader.
           runbook: operations/alerts.html#rookeeperserveralone
 
       - alert: RooKeeperElections
@@ -63,7 +63,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The data of {{ $labels.instance }} differs from that of another server, and no majority has decided.
+          summary: The data of {{ $labels.instance }} differs from another server's, and no majority agrees on either.
           runbook: operations/alerts.html#rookeeperdatadiffers
 
       - alert: RooKeeperDamageFound
@@ -96,7 +96,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The server {{ $labels.instance }} leads, but so does another one.
+          summary: The server {{ $labels.instance }} and another server are both acting as leader.
           runbook: operations/alerts.html#rookeepertwoleaders
 
       - alert: RooKeeperWritesLost
@@ -186,7 +186,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The server {{ $labels.instance }} refuses writes.
+          summary: The server {{ $labels.instance }} is rejecting writes.
           runbook: operations/alerts.html#rookeeperwritesrefused
 
       - alert: RooKeeperAuditLinesLost
@@ -203,7 +203,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The server {{ $labels.instance }} refuses connections, because of a limit.
+          summary: The server {{ $labels.instance }} has reached a limit and is rejecting connections.
           runbook: operations/alerts.html#rookeeperclientsrefused
 
       - alert: RooKeeperChangesMissed
@@ -212,7 +212,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Clients of {{ $labels.instance }} keep needing changes that it no longer has.
+          summary: Clients of {{ $labels.instance }} keep requesting changes that it no longer has.
           runbook: operations/alerts.html#rookeeperchangesmissed
 
       - alert: RooKeeperFewFileDescriptors
@@ -221,7 +221,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The server {{ $labels.instance }} can soon accept no more connections.
+          summary: The server {{ $labels.instance }} is running out of file descriptors.
           runbook: operations/alerts.html#rookeeperfewfiledescriptors
 
       - alert: RooKeeperSessionsExpire
@@ -231,10 +231,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Many clients lose their sessions.
+          summary: Many clients are losing their sessions.
           runbook: operations/alerts.html#rookeepersessionsexpire
 
-      # Leaks go on until a client stops. If your applications really need that many, raise the
+      # Leaks continue until a client stops. If your applications really need that many, raise the
       # numbers. Only the whole ensemble counts, because clients move between its servers.
       - alert: RooKeeperClientLeaks
         expr: |
@@ -285,7 +285,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The server {{ $labels.instance }} can't save changes in its backup.
+          summary: The server {{ $labels.instance }} can't back up changes.
           runbook: operations/alerts.html#rookeeperbackupfails
 
       - alert: RooKeeperBackupOld

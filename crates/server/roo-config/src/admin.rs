@@ -43,17 +43,17 @@ settings! {
         "security.strict".protecting() => is_strict: bool = false, flag;
         /// Starts the admin server, which answers operators over HTTP.
         "admin.enableServer" => is_enabled: bool = true, flag;
-        /// Address on which the admin server listens. Everybody who reaches it can read the server's
+        /// Address on which the admin server listens. Anyone who can connect can read the server's
         /// status and its clients' paths.
         "admin.serverAddress", "127.0.0.1";
-        /// Port of the admin server. If the default port is taken, the server runs without it; if the
-        /// port in this key is, it doesn't start.
+        /// Port of the admin server. If the default port is taken, the server runs without it; if an
+        /// explicitly configured port is taken, startup fails.
         "admin.serverPort" => port: u16 = 8080, within(0..=u16::MAX);
-        /// More names under which the admin server is reached without HTTPS, separated by commas; `*`
+        /// Additional host names that the admin server accepts without HTTPS, separated by commas; `*`
         /// for all. It refuses unknown names, which a web site could use to reach it through a
         /// browser.
         "admin.allowedHosts" => allowed_hosts: Vec<String> = Vec::new(), list, "none";
-        /// Path before the names of commands.
+        /// URL path prefix for commands.
         "admin.commandURL" => command_url: String = "/commands".into(), url, "/commands";
         /// Time in ms after which the admin server closes an idle connection, or one whose client
         /// doesn't read its answer.
@@ -66,7 +66,7 @@ settings! {
         /// `ssl.quorum.trustStore.location`. Needs `admin.forceHttps=true`.
         "admin.needClientAuth".protecting() => need_client_auth: bool = false, flag;
         /// Takes the address of a caller who logs in to the admin server with `ip` from the header
-        /// `X-Forwarded-For`. Only set this if everybody comes through a proxy that adds it.
+        /// `X-Forwarded-For`. Only set this if all requests come through a proxy that adds it.
         "IPAuthenticationProvider.usexforwardedfor" => trusts_forwarded_for: bool = false, flag;
         /// Time in ms between two uses of the command `restore`. For `snapshot`, it's a thousandth
         /// of this, as in Apache's server.
@@ -88,7 +88,7 @@ settings! {
         /// Allows the command `restore`.
         "admin.restore.enabled" => restore_enabled: bool = true, flag;
         /// The web console below `/console/`: `off`, `read` to look at everything, or `write` to change
-        /// nodes and end sessions as well, each after a switch on the page.
+        /// nodes and end sessions as well, once enabled on the page.
         "console" => console: ConsoleMode = ConsoleMode::Read, one_of(CONSOLE_MODES), "read";
         /// How long a login to the console lasts, in ms.
         "console.loginMs" => console_login: Duration = Duration::from_secs(12 * 3600),

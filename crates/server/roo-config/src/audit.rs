@@ -25,9 +25,9 @@ settings! {
     keys {
         /// Writes an audit log: a line for each change by a client and for each refused one.
         "audit.enable".protecting() => is_enabled: bool = false, flag;
-        /// Java class that writes the lines. Only Apache's own class can be named.
+        /// Java class that writes the audit log. Only Apache's own class is supported.
         "audit.impl.class", "Slf4jAuditLogger";
-        /// File for the lines, or a device such as `/dev/stdout`.
+        /// Audit log file, or a device such as `/dev/stdout`.
         "audit.file" => file: Option<PathBuf> = None,
             file, "audit.log in dataDir";
         /// `text`: Apache's format, or `json`.

@@ -65,7 +65,7 @@ settings! {
             algorithm, "SHA1";
         /// Refuses all requests of clients that haven't authenticated.
         "enforce.auth.enabled".protecting() => is_enforced: bool = false, flag;
-        /// Schemes of which a client must have used one, separated by commas. Required with
+        /// Accepted authentication schemes, separated by commas. Required with
         /// `enforce.auth.enabled`.
         "enforce.auth.schemes".protecting() => enforced_schemes: Vec<String> = Vec::new(),
             list, "none";
@@ -93,18 +93,18 @@ settings! {
         /// Password of the SASL user `super`, instead of the one in the JAAS file.
         "SASLAuthenticationProvider.superPassword" => sasl_super_password: Option<String> = None,
             text_or_none, "none";
-        /// Id that stands for every SASL user in ACLs.
+        /// Id that matches every SASL user in ACLs.
         "letAnySaslUserDoX" => any_sasl_user: Option<String> = None, text_or_none, "none";
-        /// Rules that turn the principals of Kerberos into names, as in Hadoop.
+        /// Rules that turn Kerberos principals into names, as in Hadoop.
         "security.auth_to_local" => name_rules: String = "DEFAULT".into(), rules, "DEFAULT";
         /// Removes the host from the names of Kerberos clients: `hbase/host1@REALM` becomes
         /// `hbase@REALM`.
         "kerberos.removeHostFromPrincipal" => removes_host: bool = false, flag;
         /// Removes the realm from the names of Kerberos clients: `alice@REALM` becomes `alice`.
         "kerberos.removeRealmFromPrincipal" => removes_realm: bool = false, flag;
-        /// File with the default realm of Kerberos, instead of `/etc/krb5.conf`.
+        /// File with the default Kerberos realm, instead of `/etc/krb5.conf`.
         "java.security.krb5.conf" => krb5_conf: Option<PathBuf> = None, file, "none";
-        /// Default realm of Kerberos, instead of the one in that file.
+        /// Default Kerberos realm, instead of the one in that file.
         "java.security.krb5.realm" => krb5_realm: Option<String> = None, text_or_none, "none";
         /// Names of this ensemble, separated by commas. Connections of clients that expect another
         /// name, with the scheme `ensemble`, are closed.

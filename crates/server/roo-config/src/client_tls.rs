@@ -58,7 +58,7 @@ settings! {
         "ssl.crl.files", "none";
         /// Same as `ssl.crl`.
         "ssl.ocsp".protecting(), "false";
-        /// What checks the clients' certificates. Only `x509` exists.
+        /// Authentication provider for client certificates. Only `x509` is supported.
         "ssl.authProvider", "x509";
         /// Subject of the administrator's certificate, such as `CN=admin,O=Example`. A client with
         /// it may do everything.

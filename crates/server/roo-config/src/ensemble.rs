@@ -74,7 +74,7 @@ settings! {
         "ensemble.name" => name: Option<String> = None, text_or_none, "none";
         /// Ticks that a server has to connect to the leader and catch up.
         "initLimit" => init_limit: u64 = 10, within(1..=MAX_INT), "required in a file; 10";
-        /// Ticks without a message after which leader and follower give up their connection. No server
+        /// Ticks without a message after which leader and follower close their connection. No server
         /// keeps its clients for longer without a leader.
         "syncLimit" => sync_limit: u64 = 5, within(1..=MAX_INT), "required in a file; 5";
         /// Time in ms between heartbeats from server to server. At most a twelfth of
@@ -95,7 +95,7 @@ settings! {
         /// name ends in its version. If the server can't write beside `zoo.cfg`, it uses
         /// `roo.dynamic` in dataDir.
         "dynamicConfigFile", "none";
-        /// Election algorithm. Only 3 exists.
+        /// Election algorithm. Only 3 is supported.
         "electionAlg", "3";
         /// Listens for other servers on all addresses instead of only the one in this server's
         /// line.
@@ -114,7 +114,7 @@ settings! {
         /// Port on which followers serve observers. For members that run Apache ZooKeeper: observers
         /// use Apache's followers, and followers relay Apache's observers to the leader.
         "observerMasterPort" => observer_master_port: Option<u16> = None, port_or_none, "none";
-        /// File with the secret that the servers of the ensemble prove to each other; `roo ensemble
+        /// File with the shared secret with which servers authenticate each other; `roo ensemble
         /// secret` makes one. `none` turns the secret off.
         "peer.secretFile".protecting() => secret_file: Option<PathBuf> = None,
             file, "roo.secret in dataDir, if it exists";
@@ -130,7 +130,7 @@ settings! {
         /// A leader hands over to a follower with a higher number. With 0, it does so as soon as
         /// possible.
         "leaderPriority" => leader_priority: u32 = roo_zab::config::DEFAULT_PRIORITY, within(0..), "1";
-        /// `no` keeps clients away from the leader.
+        /// `no` makes the leader reject clients.
         "leaderServes" => leader_serves: bool = true, yes_or_no, "yes";
         /// Makes an observer write logs and snapshots.
         "syncEnabled" => sync_enabled: bool = true, flag;

@@ -171,8 +171,8 @@ settings! {
         /// Largest request in bytes, and so the largest node. Clients have a limit of the same
         /// name.
         "jute.maxbuffer" => jute_max_buffer: usize = 1048575, within(64..=MAX_BUFFER);
-        /// Bytes on top of `jute.maxbuffer` that a stored record may have, which can be larger than
-        /// the request that caused it.
+        /// Bytes by which a stored record may exceed `jute.maxbuffer`, since records can be larger
+        /// than their requests.
         "jute.maxbuffer.extrasize" => jute_max_buffer_extra: usize = jute_max_buffer.max(1024),
             raised_to(1024, within(0..=MAX_BUFFER)), "jute.maxbuffer";
         /// Requests in progress, over all clients, before clients have to wait. Busy connections
@@ -180,7 +180,7 @@ settings! {
         "globalOutstandingLimit".reloading() => global_outstanding_limit: usize = 1000, limit;
         /// Time in ms that a request may wait in the queue before it is refused.
         "throttled_op_wait_time" => throttled_op_wait_time_ms: u64 = 0, limit, "0: off";
-        /// Time in ms after which a request counts as slow and is logged, with where the time went.
+        /// Time in ms after which a request counts as slow and is logged, with a timing breakdown.
         "slowRequestThreshold".reloading() => slow_request_threshold_ms: u64 = 1000, limit, "1000; 0: off";
         /// Size in bytes above which a request counts as large.
         "largeRequestThreshold".reloading() => large_request_threshold: usize = 0, limit, "-1: off";
@@ -271,7 +271,7 @@ settings! {
         "insecure.ignoreSecurityKeys", "none";
         /// Threads that serve clients.
         "ioThreads" => io_threads: usize = 0, within(0..=128), "0: one per core, at most 8";
-        /// Writes synced, preallocated logs past the page cache on ext4 and XFS. `no` disables
+        /// Writes synced, preallocated logs with direct I/O on ext4 and XFS. `no` disables
         /// this.
         "directIo" => direct_io: bool = true, yes_or_no, "yes";
         /// Requests in progress on one connection before the server stops reading from it.

@@ -23,7 +23,7 @@ settings! {
         /// Accepts servers with and without TLS, while they migrate to TLS. Needs the
         /// same files as `sslQuorum`.
         "portUnification".protecting() => port_unification: bool = false, flag;
-        /// Uses new contents of the files below without a restart.
+        /// Reloads the files below without a restart.
         "sslQuorumReloadCertFiles" => reloads: bool = true, flag;
         /// File with this server's private key and its certificates. The first certificate must
         /// name the host in this server's line and be valid for servers, and for clients unless

@@ -19,7 +19,7 @@ settings! {
         "request_stale_connection_check".reloading() => stale_connection_check: bool = true, flag;
         /// Treats a request as stale if it has waited longer than its session timeout.
         "request_stale_latency_check".reloading() => stale_latency_check: bool = false, flag;
-        /// Limits what the clients with an identity may do on this server together, such as
+        /// Limits shared by this server's clients with the same identity, such as
         /// `requestsPerSecond=500,watches=20000 for sasl:kafka`. There can be several such keys, each
         /// with its own NAME.
         "clientLimit.NAME".reloading(), "none";
@@ -48,7 +48,7 @@ settings! {
         "connection_throttle_drop_decrease" => drop_decrease: f64 = 0.002, fraction;
         /// Share of the tokens that may be missing for the drop probability to decrease.
         "connection_throttle_decrease_ratio" => decrease_ratio: f64 = 0.0, fraction, "0";
-        /// Makes a connection cost as many tokens as its kind of session weighs. The number of
+        /// Charges each connection the weight of its session type in tokens. The number of
         /// tokens grows accordingly.
         "connection_throttle_weight_enabled" => is_weighted: bool = false, flag;
         /// Tokens that a new session costs.

@@ -127,7 +127,7 @@ export function openAcl(facts, reload) {
       h.p({ class: 'muted' }, t('The ACL applies to this node only, not to its children.')),
       hasConflict &&
         h.div(note('warning', t('The ACL was changed in the meantime. Saving replaces this:')), aclList(base.acl)),
-      locksOut && note('error', t('With this ACL, you could no longer read this node or change its ACL.')),
+      locksOut && note('error', t('With this ACL, you would no longer be able to read this node or change its ACL.')),
       sending.error && note('error', sending.error.message),
       buttons(close, locksOut ? t('Save anyway') : t('Save'), isChanged && isComplete && !sending.isBusy, {
         class: locksOut ? 'primary danger' : 'primary',

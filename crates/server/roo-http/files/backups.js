@@ -227,7 +227,7 @@ function rangeSection(restorable) {
     rows.length > 0 ? h.ul(rows.map(item)) : h.p({ class: 'muted' }, t('Only the snapshots below.')),
     backup === null && note('warning', t('The continuous backup can’t be read. Run roo backup check to see why.')),
     backup?.length > 0 &&
-      h.small(t('A range of the backup ends with its last change. Checked {time}.', { time: ago(checked) })),
+      h.small(t('Each backup range ends at its last change. Checked {time}.', { time: ago(checked) })),
   );
 }
 

@@ -60,7 +60,7 @@ export function openEdit(facts, data, reload) {
   let hasConflict = false;
   const ends = lineEnds(asText(data));
   if (ends.shown.includes('\r') || ends.restore(ends.shown) !== asText(data)) {
-    toast(t('This text has mixed line endings, which editing it here would change.'));
+    toast(t('This text has mixed line endings. Editing it here would change them.'));
     return;
   }
   let text = ends.shown;

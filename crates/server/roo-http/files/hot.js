@@ -124,7 +124,7 @@ function headline({ sampled_ms: sampled, total, own, subtrees }, top, link) {
 function coverage({ sampled_ms: sampled }, { seconds }) {
   const values = { period: duration(seconds * 1000), sampled: duration(Math.max(sampled, 1000)) };
   return sampled < 0.75 * seconds * 1000
-    ? t('Averages over {sampled} of the last {period}: the server has started since.', values)
+    ? t('Averages over {sampled} of the last {period}: the server started recently.', values)
     : t('Averages over the last {period}. Under a high load, they are estimated from samples.', values);
 }
 
@@ -161,7 +161,7 @@ function subtreeTable({ total, own, subtrees }, { top, order }, link, sort) {
   if (Object.values(own).some(Boolean))
     rows.push({ key: 'own', name: t('{path} itself', { path: nodeLink(top) }), ...own });
   const shown = sorted(rows, order).filter((row, at) => at < SUBTREES || row.quota);
-  shown.push(...remainder(total, shown, [t('Other nodes'), h.small(t('Also missing, short-lived and protected ones'))]));
+  shown.push(...remainder(total, shown, [t('Other nodes'), h.small(t('Includes missing, short-lived and protected nodes'))]));
   if (shown.length === 0) return h.p({ class: 'muted' }, t('This node has no children and no load.'));
   return table(t('Subtree'), [...LOADS, ...SIZES], shown, order, sort);
 }

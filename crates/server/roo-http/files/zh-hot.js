@@ -25,7 +25,7 @@ export default {
     '在已上报负载的服务器中，客户端 {client} 占全部请求的 {percent}%：每秒 {rate} 个。',
   'See hot spots': '查看热点',
   'Measuring the load…': '正在测量负载…',
-  'Averages over {sampled} of the last {period}: the server has started since.':
+  'Averages over {sampled} of the last {period}: the server started recently.':
     '最近 {period}中 {sampled}的平均值：服务器在此期间才启动。',
   'Averages over the last {period}. Under a high load, they are estimated from samples.':
     '最近 {period}的平均值。负载较高时为抽样估算值。',
@@ -33,7 +33,7 @@ export default {
     '未包含服务器 {servers} 的客户端：服务器没有响应，或运行的是 Apache ZooKeeper。',
   '{path} itself': '{path} 本身',
   'Other nodes': '其他节点',
-  'Also missing, short-lived and protected ones': '包括不存在的、短暂存在的和受保护的节点',
+  'Includes missing, short-lived and protected nodes': '包括不存在的、短暂存在的和受保护的节点',
   'This node has no children and no load.': '此节点没有子节点，也没有负载。',
   'server {id}': '服务器 {id}',
   'Other clients': '其他客户端',

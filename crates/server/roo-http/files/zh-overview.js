@@ -119,6 +119,6 @@ export default {
   'Only the snapshots below.': '只能恢复下面的快照。',
   'The continuous backup can’t be read. Run roo backup check to see why.':
     '无法读取持续备份。请运行 roo backup check 查看原因。',
-  'A range of the backup ends with its last change. Checked {time}.':
+  'Each backup range ends at its last change. Checked {time}.':
     '备份的时间范围截止于其中最后一次修改。检查时间：{time}。',
 };

@@ -28,11 +28,11 @@ export default {
   'Add entry': '添加条目',
   'The ACL applies to this node only, not to its children.': 'ACL 只对此节点生效，不影响子节点。',
   'The ACL was changed in the meantime. Saving replaces this:': 'ACL 在此期间已被修改。保存将覆盖以下内容：',
-  'With this ACL, you could no longer read this node or change its ACL.':
+  'With this ACL, you would no longer be able to read this node or change its ACL.':
     '使用此 ACL 后，你将无法再读取此节点或修改它的 ACL。',
   'Save anyway': '仍然保存',
   Save: '保存',
-  'This text has mixed line endings, which editing it here would change.':
+  'This text has mixed line endings. Editing it here would change them.':
     '此文本混用了多种换行符，在这里编辑会改变它们。',
   'Edit data': '编辑数据',
   Data: '数据',
@@ -124,7 +124,7 @@ export default {
   Masked: '已隐藏',
   'The setting console.mask hides this value.': '配置项 console.mask 隐藏了此值。',
   'This node has no data.': '此节点没有数据。',
-  'This is the beginning of {size}.': '数据共 {size}，这里只显示开头部分。',
+  'Only the beginning is shown ({size} in total).': '数据共 {size}，这里只显示开头部分。',
   'Requires the admin permission, and at most 200 entries': '需要管理权限，且条目不超过 200 条',
   'The gzip data is damaged after {unpacked}.': 'gzip 数据在 {unpacked} 之后损坏。',
   'Decompressed with gzip, from {packed} to more than {unpacked}.': '已用 gzip 解压：{packed} 解压后超过 {unpacked}。',
