@@ -87,8 +87,8 @@ pub(super) async fn exists(call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(
         ("path" = String, Path, description = "The node's path, without the leading slash"),
-        ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
-        ("If-None-Match" = Option<String>, Header, description = "* to fail if the node exists"),
+        ("If-Match" = Option<String>, Header, description = "The ETag that the node must have, as returned by the server, or `*`"),
+        ("If-None-Match" = Option<String>, Header, description = "`*` to fail if the node exists. Can't be combined with `If-Match`"),
         ("parents" = Option<bool>, Query, description = "Create missing parents, too"),
     ),
     request_body(content(
@@ -152,18 +152,18 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Problem> {
 /// Create a node.
 ///
 /// The path of a sequential node gets a counter. The body is the raw data, unless its type is
-/// `application/json`; `mode` and `ttl_ms` are parameters then. Ephemeral nodes need a session of
-/// their own: see `/v1/session`.
+/// `application/json`. With raw data, `mode` and `ttl_ms` are query parameters. Ephemeral nodes need
+/// their own session: see `/v1/session`.
 #[utoipa::path(
     post,
     operation_id = "create_node",
     path = "/v1/nodes/{path}",
     tag = "nodes",
     params(
-        ("path" = String, Path, description = "The node's path, without the leading slash"),
+        ("path" = String, Path, description = "The node's path, without the leading slash. The last name may only be empty, `.` or `..` if the node is sequential"),
         ("parents" = Option<bool>, Query, description = "Create missing parents, too"),
         ("mode" = Option<Mode>, Query, description = "Only allowed if the body isn't `application/json`"),
-        ("ttl_ms" = Option<u64>, Query, description = "Only allowed if the body isn't `application/json`"),
+        ("ttl_ms" = Option<u64>, Query, description = "Only allowed if the body isn't `application/json` and `mode` isn't `container`"),
     ),
     request_body(content(
         (NewNode = "application/json"),
@@ -203,9 +203,9 @@ pub(super) async fn create(mut call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(
         ("path" = String, Path, description = "The node's path, without the leading slash"),
-        ("If-Match" = Option<String>, Header, description = "The ETag that the node must have"),
-        ("recursive" = Option<bool>, Query, description = "Delete everything below it, too"),
-        ("limit" = Option<u32>, Query, description = "Maximum number of nodes to delete (default: 1000). Requires `recursive`"),
+        ("If-Match" = Option<String>, Header, description = "The ETag that the node must have, as returned by the server, or `*`"),
+        ("recursive" = Option<bool>, Query, description = "Delete everything below it, too. Can't be combined with `If-Match`"),
+        ("limit" = Option<u32>, Query, description = "Maximum number of nodes to delete (default: 1000). Requires `recursive=true`"),
     ),
     responses(
         (status = 204, description = "The node was deleted"),
@@ -261,7 +261,7 @@ pub(super) async fn acl(call: Call) -> Result<Response, Problem> {
     tag = "nodes",
     params(
         ("path" = String, Path, description = "The node's path, without the leading slash"),
-        ("If-Match" = Option<String>, Header, description = "The ETag that the ACL must have"),
+        ("If-Match" = Option<String>, Header, description = "The ETag that the ACL must have, as returned by the server, or `*`"),
     ),
     request_body = NewAccessList,
     responses(

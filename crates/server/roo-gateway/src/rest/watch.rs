@@ -69,8 +69,8 @@ pub(super) async fn watch(mut call: Call) -> Result<Response, Problem> {
     tag = "watches",
     params(
         ("path" = String, Path, description = "The subtree's path, without the leading slash. The node doesn't have to exist"),
-        ("since" = Option<String>, Query, description = "Send the changes after this position, and no listing"),
-        ("Last-Event-ID" = Option<String>, Header, description = "Replaces `since`"),
+        ("since" = Option<String>, Query, description = "The `position` of an earlier event: send the changes after it, and no listing"),
+        ("Last-Event-ID" = Option<String>, Header, description = "Like `since`, and takes precedence over it"),
     ),
     responses(
         (status = 200, body = FeedEvent, content_type = "text/event-stream"),

@@ -14,6 +14,27 @@ const TTL_MS_MAX: u64 = (1 << 40) - 1;
 const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
+/// The characters allowed in a node's name, except for the dot. They are literal, because regex
+/// dialects have different Unicode escapes.
+const NAME_CHARACTERS: &str = " -,0-~\u{A0}-\u{D7FF}\u{F900}-\u{FFEF}-";
+
+/// Matches a node's name: anything but `.` and `..`. Avoids lookahead, which Go doesn't support.
+fn name_pattern() -> String {
+    format!("([.]{{0,2}}[{NAME_CHARACTERS}]|[.]{{3}})[.{NAME_CHARACTERS}]*")
+}
+
+/// Matches a path that starts with `root`: a slash in bodies, and nothing in URLs.
+fn path(root: &str) -> Value {
+    let name = name_pattern();
+    json!({ "pattern": format!("^{root}({name}(/{name})*)?$") })
+}
+
+/// Like [`path`], but for a sequential node, whose last name is completed by a counter.
+fn path_prefix(root: &str) -> Value {
+    let name = name_pattern();
+    json!({ "pattern": format!("^{root}({name}/)*[.{NAME_CHARACTERS}]*$") })
+}
+
 pub(super) fn add(document: &mut Value) {
     for (pointer, keywords) in schema_rules() {
         let pointer = format!("/components/schemas/{pointer}");
@@ -29,8 +50,13 @@ fn schema_rules() -> Vec<(&'static str, Value)> {
     let two_encodings = json!({ "allOf": [has("text"), has("base64")] });
     let container_ttl = conflict("mode", &["container"], &["ttl_ms"]);
     let invalid_node = json!({ "anyOf": [two_encodings, container_ttl] });
+    let incomplete_path = json!({
+        "required": ["path"],
+        "properties": { "path": { "not": path("/") }, "mode": { "not": { "enum": ["sequential"] } } },
+    });
     let invalid_change = json!({ "anyOf": [
         invalid_node,
+        incomplete_path,
         conflict("op", &["create"], &["version"]),
         conflict("op", &["set", "delete", "check"], &["mode", "ttl_ms", "acl"]),
         conflict("op", &["delete", "check"], &["text", "base64"]),
@@ -53,7 +79,7 @@ fn schema_rules() -> Vec<(&'static str, Value)> {
             json!({ "pattern": "^[cdrwa]*$" }),
         ),
         ("Change", json!({ "not": invalid_change })),
-        ("Change/properties/path", json!({ "pattern": "^/" })),
+        ("Change/properties/path", path_prefix("/")),
         ("Change/properties/base64", json!({ "pattern": BASE64 })),
         ("Change/properties/version", version),
         ("Change/properties/ttl_ms", range(1, TTL_MS_MAX)),
@@ -63,9 +89,22 @@ fn schema_rules() -> Vec<(&'static str, Value)> {
 }
 
 /// Additional keywords, by resource, method and parameter name.
-fn parameter_rules() -> [(&'static str, &'static str, &'static str, Value); 4] {
+fn parameter_rules() -> Vec<(&'static str, &'static str, &'static str, Value)> {
     let cursor = json!({ "pattern": "^-[A-Za-z0-9_-]+$" });
-    [
+    let wildcard = json!({ "pattern": "^[*]$" });
+    vec![
+        ("nodes", "get", "path", path("")),
+        ("nodes", "head", "path", path("")),
+        ("nodes", "put", "path", path("")),
+        ("nodes", "delete", "path", path("")),
+        ("acl", "get", "path", path("")),
+        ("acl", "put", "path", path("")),
+        ("children", "get", "path", path("")),
+        ("sync", "post", "path", path("")),
+        ("watch", "get", "path", path("")),
+        ("feed", "get", "path", path("")),
+        ("nodes", "post", "path", path_prefix("")),
+        ("nodes", "put", "If-None-Match", wildcard),
         ("nodes", "post", "ttl_ms", range(1, TTL_MS_MAX)),
         ("nodes", "delete", "limit", range(0, u32::MAX.into())),
         ("children", "get", "limit", range(1, PAGE_MAX.into())),
@@ -109,11 +148,26 @@ fn extend(schema: Option<&mut Value>, keywords: Value) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use fancy_regex::Regex;
+    use parking_lot::Mutex;
+
     use super::*;
     use crate::json::{NewData, NewNode, Transaction, data};
     use crate::rest::openapi::description;
 
-    /// Evaluates the JSON Schema keywords that restrict combinations of fields.
+    fn is_match(pattern: &str, text: &str) -> bool {
+        static COMPILED: Mutex<BTreeMap<String, Regex>> = Mutex::new(BTreeMap::new());
+        COMPILED
+            .lock()
+            .entry(pattern.to_owned())
+            .or_insert_with(|| Regex::new(pattern).unwrap())
+            .is_match(text)
+            .unwrap()
+    }
+
+    /// Evaluates the JSON Schema keywords that restrict strings and combinations of fields.
     fn allows(schema: &Value, value: &Value) -> bool {
         schema.as_object().unwrap().iter().all(|(keyword, rule)| {
             let items = || rule.as_array().unwrap().iter();
@@ -122,6 +176,9 @@ mod tests {
                 "not" => !allows(rule, value),
                 "allOf" => items().all(|it| allows(it, value)),
                 "anyOf" => items().any(|it| allows(it, value)),
+                "pattern" => value
+                    .as_str()
+                    .is_none_or(|it| is_match(rule.as_str().unwrap(), it)),
                 "enum" => items().any(|it| it == value),
                 "type" => rule.as_str() != Some("null") || value.is_null(),
                 "required" => items().all(|it| value.get(it.as_str().unwrap()).is_some()),
@@ -181,6 +238,30 @@ mod tests {
                 ("Change", multi.is_ok_and(|it| it.decode().is_ok())),
             ] {
                 assert_eq!(allows(&schemas[name], &body), is_accepted, "{name}: {body}");
+            }
+        }
+    }
+
+    #[test]
+    fn schemas_reject_invalid_paths() {
+        let mut document = description().clone();
+        let in_url = parameter(&mut document, "nodes", "get", "path").unwrap();
+        let change = &description()["components"]["schemas"]["Change"];
+        for (paths, is_path, is_prefix) in [
+            (["", "a/b-c d", ".a/..b", "...", "\u{4E2D}"], true, true),
+            (["a/", ".", "..", "a/.", "a/.."], false, true),
+            (
+                ["a//b", "../a", "\u{7F}", "\u{E000}", "\u{10000}"],
+                false,
+                false,
+            ),
+        ] {
+            for path in paths {
+                assert_eq!(allows(in_url, &json!(path)), is_path, "{path:?}");
+                let mut body = json!({ "op": "create", "path": format!("/{path}") });
+                assert_eq!(allows(change, &body), is_path, "{body}");
+                body["mode"] = json!("sequential");
+                assert_eq!(allows(change, &body), is_prefix, "{body}");
             }
         }
     }
