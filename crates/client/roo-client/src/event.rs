@@ -12,6 +12,7 @@ use crate::types::Node;
 
 /// What a watch of [`crate::Client::watch`] covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum WatchMode {
     /// One node: its creation and deletion, and changes to its data and its list of children.
     Persistent,
@@ -22,6 +23,7 @@ pub enum WatchMode {
 
 /// The watches that [`crate::Client::remove_watches`] removes. Java: `WatcherType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum WatchKind {
     /// Watches set by `children_and_watch`.
     Children,
@@ -70,6 +72,7 @@ pub struct WatchEvent {
 
 /// One change in a [feed](crate::feed).
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Change {
     /// `Created`, `Deleted`, `DataChanged` or `AclChanged`.
     pub kind: EventKind,

@@ -193,6 +193,7 @@ pub(crate) fn acl(list: &[Acl]) -> Vec<RequestAcl<'_>> {
 
 /// The result of one operation in a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OpResult {
     /// The node was created.
     Created(Created),
@@ -273,6 +274,7 @@ impl MultiRead {
 
 /// The result of one read in a multi-read.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ReadResult {
     /// The node's data and metadata.
     Node(Node),

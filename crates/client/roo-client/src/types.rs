@@ -206,7 +206,10 @@ pub struct ChildrenPage {
 /// Limits on a subtree. `None` means no limit, whereas `Some(0)` is a limit of zero. Soft limits
 /// are only for monitoring. Servers enforce the other limits if `zookeeper.enforceQuota` is on.
 /// Apache ZooKeeper ignores the limits on ephemeral nodes, rates and watches.
+///
+/// Start with `Quota::default()`, and set the fields that matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Quota {
     /// Soft limit on the number of nodes, including the subtree's root.
     pub nodes: Option<i64>,

@@ -374,7 +374,7 @@ impl From<OpResult> for ChangeResult {
         let (path, stat) = match result {
             OpResult::Created(created) => (Some(created.path), Some(created.stat.into())),
             OpResult::Set(stat) => (None, Some(stat.into())),
-            OpResult::Deleted | OpResult::Checked => (None, None),
+            _ => (None, None),
         };
         Self { path, stat }
     }

@@ -308,11 +308,9 @@ async fn trees(cases: &Cases, one: &str, root: &Client) -> Result<()> {
         .await?;
     cases.check("chroot", created.path == "/a/s0000000001");
     cases.check("chroot of events", grown.await.unwrap().path == "/a");
-    let quota = Quota {
-        nodes: Some(10),
-        hard_bytes: Some(1000),
-        ..Quota::default()
-    };
+    let mut quota = Quota::default();
+    quota.nodes = Some(10);
+    quota.hard_bytes = Some(1000);
     client.set_quota("/a", quota).await?;
     let status = client.quota("/a").await?;
     let good = status.is_some_and(|status| status.limits == quota && status.nodes == 3);

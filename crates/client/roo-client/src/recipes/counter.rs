@@ -11,6 +11,7 @@ use super::receipts::{Outcome, Receipts};
 
 /// The format of the number in its node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Encoding {
     /// 8 bytes, big-endian. Curator: `DistributedAtomicLong`.
     #[default]

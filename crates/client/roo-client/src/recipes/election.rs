@@ -87,6 +87,7 @@ impl Latch {
 
 /// What a leader does when its connection is lost, so that it can't know whether it still leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum InDoubt {
     /// Continue until the session is lost. This is safe if the term is used for fencing.
     #[default]
@@ -97,6 +98,7 @@ pub enum InDoubt {
 
 /// How a leader's term ended.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum LeadershipOutcome<T> {
     /// The work finished with this result, and the leader then resigned.
     Finished(T),

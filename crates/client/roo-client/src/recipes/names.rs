@@ -8,6 +8,7 @@ use super::inspect::Recipe;
 
 /// The naming scheme of a recipe's nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Layout {
     /// Apache Curator: `_c_<uuid>-lock-0000000007`.
     #[default]

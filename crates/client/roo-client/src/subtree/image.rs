@@ -24,6 +24,7 @@ pub type Nodes = BTreeMap<String, Node>;
 
 /// The size of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Size {
     /// The number of nodes.
     pub nodes: usize,

@@ -367,11 +367,9 @@ async fn quotas_are_set_measured_enforced_and_removed() {
     put(&client, "/q", "").await;
     put(&client, "/q/c", "123").await;
     assert_eq!(client.quota("/q").await.unwrap(), None);
-    let quota = Quota {
-        bytes: Some(100),
-        hard_nodes: Some(2),
-        ..Quota::default()
-    };
+    let mut quota = Quota::default();
+    quota.bytes = Some(100);
+    quota.hard_nodes = Some(2);
     client.set_quota("/q", quota).await.unwrap();
     let status = client.quota("/q").await.unwrap().unwrap();
     assert_eq!((status.limits, status.nodes, status.bytes), (quota, 2, 3));
@@ -382,10 +380,8 @@ async fn quotas_are_set_measured_enforced_and_removed() {
         refused.to_string().contains("/q already has a quota"),
         "{refused}"
     );
-    let wider = Quota {
-        hard_nodes: Some(3),
-        ..Quota::default()
-    };
+    let mut wider = Quota::default();
+    wider.hard_nodes = Some(3);
     client.set_quota("/q", wider).await.unwrap();
     put(&client, "/q/d", "").await;
     client.delete_quota("/q").await.unwrap();

@@ -155,7 +155,7 @@ fn result(result: OpResult) -> Written {
     match result {
         OpResult::Created(created) => written(created.path, created.stat),
         OpResult::Set(stat) => written(String::new(), stat),
-        OpResult::Deleted | OpResult::Checked => Written::default(),
+        _ => Written::default(),
     }
 }
 

@@ -275,6 +275,7 @@ impl Lock {
             layout: match first.map(|entry| entry.claim.layout).unwrap_or_default() {
                 Layout::Curator => "Curator",
                 Layout::Kazoo => "kazoo",
+                _ => "unknown",
             },
             holders: to_holders(&contenders.holders),
             waiting: to_holders(&contenders.waiting),

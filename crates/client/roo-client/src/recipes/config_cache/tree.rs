@@ -18,6 +18,7 @@ pub struct Tree {
 
 /// A difference between two trees.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Change {
     /// The path of the node.
     pub path: String,

@@ -9,6 +9,7 @@ use super::super::outcome::bad_data;
 
 /// The layout of a queue's nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum QueueLayout {
     /// Curator's `SimpleDistributedQueue`: `qn-<sequence>` below the path, with the item as data.
     /// That class removes items without a lock, like [`super::Queue::pop`].
