@@ -1,25 +1,11 @@
-//! Reads, compares and writes whole subtrees.
+//! Reads and follows whole subtrees.
 //!
-//! A tool that copies or restores nodes has three steps. It [reads](read()) both sides, finds their
-//! [differences](diff()), and [writes](write()) the [`Change`]s that its policy derives from them.
-//!
-//! ```no_run
-//! # async fn example(old: roo_client::Client, new: roo_client::Client) -> roo_client::Result<()> {
-//! use roo_client::subtree::{self, Atomicity};
-//! let (wanted, found) = (subtree::read(&old, "/app").await?, subtree::read(&new, "/app").await?);
-//! let missing = subtree::diff(&found, &wanted, "/app").into_iter().filter_map(|difference| {
-//!     let entry = difference.after.filter(|_| difference.before.is_none())?;
-//!     Some((difference.path.into_owned(), entry.to_entry().into_create()?))
-//! });
-//! let changes: Vec<_> = missing.collect();
-//! subtree::write(&new, &changes, Atomicity::Single, |_| {}).await?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! Reading takes many requests, so the result may be inconsistent if other clients write in the
-//! meantime. For the state at a single zxid, use [`snapshot`], which needs RooKeeper's change feed,
-//! or a [`Follower`], which doesn't.
+//! For the state at a single zxid, use [`snapshot`], which needs RooKeeper's change feed, or a
+//! [`Follower`], which doesn't. A [`Monitor`] only reports the changes.
+
+// The hidden items are for RooKeeper's own tools, and can change in any release. A tool that copies
+// or restores nodes calls `read` for both sides, then `diff`, then `write`. Reading takes many
+// requests, so the result may be inconsistent if other clients write in the meantime.
 
 mod delete;
 mod diff;
@@ -39,18 +25,23 @@ use roo_proto::stat::Stat;
 
 use crate::types::NodeKind;
 
+#[doc(hidden)]
 pub use diff::{ChangedParts, Difference, Source, diff};
 pub use follow::Follower;
 pub use image::{Nodes, Size, snapshot, snapshot_within};
 pub use monitor::{Monitor, Update};
+#[doc(hidden)]
 pub use read::{Listing, entries, read, read_entry, read_nodes};
+#[doc(hidden)]
 pub use write::{Atomicity, Change, PartialWrite, write};
 
 /// Nodes by their paths, so parents come before their children.
+#[doc(hidden)]
 pub type Subtree = BTreeMap<String, Entry>;
 
 /// A node with everything that a copy of it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Entry {
     /// The data; `None` if the node has none (null).
     pub data: Option<Bytes>,
@@ -66,6 +57,7 @@ pub struct Entry {
 /// A borrowed [`Entry`].
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs)] // The fields are those of `Entry`.
+#[doc(hidden)]
 pub struct EntryRef<'a> {
     pub data: Option<&'a [u8]>,
     pub acl: &'a [Acl],

@@ -33,6 +33,7 @@ impl NodeKind {
     /// The kind of a node with this `ephemeral_owner`. In the servers' files, that field also marks
     /// containers and nodes with a time to live; clients see 0 for these. Java: `EphemeralType`.
     #[must_use]
+    #[doc(hidden)]
     pub const fn of_owner(owner: i64) -> Self {
         // For a node with a time to live, the owner's highest 8 bits are set and the next 16 are
         // clear. A session id can't look like this, since its highest byte is the server's id,

@@ -44,12 +44,14 @@ impl Id {
     }
 
     /// Encodes the record.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         jute::put_string(out, &self.scheme);
         jute::put_string(out, &self.id);
     }
 
     /// Decodes the record; a null string becomes an empty one.
+    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self> {
         Ok(Self {
             scheme: reader.string()?.unwrap_or_default().into_owned(),
@@ -87,12 +89,14 @@ impl Acl {
     }
 
     /// Encodes the record.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         jute::put_i32(out, self.perms);
         self.id.encode(out);
     }
 
     /// Decodes a stored record; a null string becomes an empty one.
+    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self> {
         Ok(Self {
             perms: reader.i32()?,

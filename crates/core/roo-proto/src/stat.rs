@@ -43,6 +43,7 @@ pub struct Stat {
 
 impl Stat {
     /// Encodes the record.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut b = [0u8; 68];
         let mut at = 0;
@@ -67,6 +68,7 @@ impl Stat {
     }
 
     /// Decodes the record.
+    #[doc(hidden)]
     pub fn decode(r: &mut Reader<'_>) -> Result<Self> {
         Ok(Self {
             czxid: r.i64()?,

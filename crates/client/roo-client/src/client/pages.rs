@@ -72,6 +72,7 @@ impl Client {
     ///
     /// # Errors
     /// `NoNode`; `NoAuth` without permission to read.
+    #[doc(hidden)]
     pub async fn paged_children(&self, path: &str) -> Result<Option<Children>> {
         let (mut names, mut position) = (Vec::new(), Bytes::new());
         loop {
