@@ -96,7 +96,7 @@ impl Login {
     /// Sets the servers' Kerberos principal, by default `zookeeper/_HOST`. `_HOST` stands for the
     /// server's name in the connect string. Has no effect on other logins.
     #[must_use]
-    pub fn to_principal(mut self, server: &str) -> Self {
+    pub fn with_server_principal(mut self, server: &str) -> Self {
         if let Mechanism::Kerberos(kerberos) = &mut self.0 {
             server.clone_into(&mut kerberos.server);
         }

@@ -483,7 +483,7 @@ impl Settings {
         if let Some(realm) = self.server_realm.as_ref().filter(|_| !server.contains('@')) {
             server = format!("{server}@{realm}");
         }
-        login.to_principal(&server)
+        login.with_server_principal(&server)
     }
 }
 

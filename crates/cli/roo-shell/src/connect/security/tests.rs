@@ -104,11 +104,11 @@ fn kerberos_uses_the_ticket_of_kinit_or_a_keytab() {
         ..Settings::default()
     };
     let keytab = Login::kerberos_keytab("/a.keytab", "a@EXAMPLE.COM");
-    let expected = keytab.to_principal("zk/_HOST");
+    let expected = keytab.with_server_principal("zk/_HOST");
     assert_eq!(settings.login().unwrap(), Some(expected));
     settings.section = Some("Cache".to_owned());
     settings.server_realm = Some("OTHER".to_owned());
-    let cache = Login::kerberos(Some("/cc".into())).to_principal("zk/_HOST@OTHER");
+    let cache = Login::kerberos(Some("/cc".into())).with_server_principal("zk/_HOST@OTHER");
     assert_eq!(settings.login().unwrap(), Some(cache));
     settings.section = Some("Wrong".to_owned());
     let error = settings.login().unwrap_err();
