@@ -1,12 +1,15 @@
 //! A position in the change feed, and its text form.
 
 use std::fmt;
+use std::str::FromStr;
 
 use roo_proto::feed::Fingerprint;
 use roo_proto::ids::Zxid;
 
+use crate::error::{Error, ErrorKind, Result};
+
 /// A point in an ensemble's history: a zxid, and a fingerprint by which servers notice that a
-/// restore has undone it. To keep a position, save its text, and [parse](Self::parse) it later.
+/// restore has undone it. To keep a position, save its text, and [parse](str::parse) it later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The last transaction up to this point.
@@ -28,15 +31,25 @@ impl Position {
         Self { zxid, fingerprint }
     }
 
-    /// Parses a position as it's displayed, such as `0x100000002-5c1e07a49be2d310`, or a zxid
-    /// [without a fingerprint](Self::without_fingerprint).
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let mut parts = text.strip_prefix("0x")?.splitn(2, '-');
         let zxid = Zxid(i64::from_str_radix(parts.next()?, 16).ok()?);
         let fingerprint = parts.next().map(|hex| u64::from_str_radix(hex, 16));
         let fingerprint = fingerprint.transpose().ok()?.map(Fingerprint);
         Some(Self { zxid, fingerprint })
+    }
+}
+
+impl FromStr for Position {
+    type Err = Error;
+
+    /// Parses a position as it's displayed, such as `0x100000002-5c1e07a49be2d310`, or a zxid
+    /// [without a fingerprint](Self::without_fingerprint).
+    fn from_str(text: &str) -> Result<Self> {
+        Self::parse(text).ok_or_else(|| {
+            let problem = format!("{text:?} is not a position");
+            Error::new(ErrorKind::BadArguments(problem), "parse")
+        })
     }
 }
 

@@ -1,12 +1,15 @@
 //! Identifies one state of a node's data or ACL.
 
 use std::fmt;
+use std::str::FromStr;
 
 use roo_proto::stat::Stat;
 
+use crate::error::{Error, ErrorKind, Result};
+
 /// One state of a node's data or of its ACL, for [`crate::Client::set_if`] and similar calls.
 /// Unlike a version, it doesn't repeat after the node is deleted and created again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Revision {
     pub(crate) zxid: i64,
     /// The timestamp of the transaction `zxid`, in ms. It distinguishes equal zxids, which occur if
@@ -36,9 +39,7 @@ impl Revision {
         }
     }
 
-    /// Parses what `Display` has written.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(3, '-');
         let mut number = || i64::from_str_radix(parts.next()?, 16).ok();
         let (zxid, time) = (number()?, number()?);
@@ -66,6 +67,18 @@ impl Revision {
             num_children: -1,
             pzxid: -1,
         }
+    }
+}
+
+impl FromStr for Revision {
+    type Err = Error;
+
+    /// Parses what `Display` has written.
+    fn from_str(text: &str) -> Result<Self> {
+        Self::parse(text).ok_or_else(|| {
+            let problem = format!("{text:?} is not a revision");
+            Error::new(ErrorKind::BadArguments(problem), "parse")
+        })
     }
 }
 

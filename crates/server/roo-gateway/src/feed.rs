@@ -46,7 +46,7 @@ pub(crate) type FeedEvents = BoxStream<'static, Result<(FeedEvent, Option<HeldEv
 
 /// Parses the position to resume from. `name` is the parameter or header to mention in an error.
 pub(crate) fn parse_position(name: &str, text: &str) -> Result<Position, Problem> {
-    Position::parse(text).ok_or_else(|| {
+    text.parse().map_err(|_| {
         let why = format!("{name} must be the position of an earlier event");
         Problem::bad_request(&why)
     })

@@ -163,7 +163,7 @@ impl Call {
             return Ok(Some(Condition::Any));
         }
         let tag = text.strip_prefix("W/").unwrap_or(text).trim_matches('"');
-        let revision = Revision::parse(tag).ok_or_else(|| {
+        let revision = tag.parse::<Revision>().map_err(|_| {
             let why = format!("{name} must be * or an ETag returned by the server");
             Problem::bad_request(&why)
         });

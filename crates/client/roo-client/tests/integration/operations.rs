@@ -2,9 +2,10 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use roo_client::feed::Position;
 use roo_client::{
     Acl, Client, CreateOptions, Error, ErrorCode, ErrorKind, Multi, MultiRead, NodeKind, OpResult,
-    Options, Permissions, Quota, ReadResult, Version, acls,
+    Options, Permissions, Quota, ReadResult, Revision, Version, acls,
 };
 
 use crate::read_only::FakeServer;
@@ -512,4 +513,13 @@ async fn a_server_without_pages_lists_all_children_at_once() {
         (error.kind(), error.operation()),
         (&ErrorKind::NoNode, "children")
     );
+}
+
+#[test]
+fn revisions_and_positions_are_parsed_from_their_text() {
+    let (revision, position) = ("1a-2b-3", "0x100000002-5c1e07a49be2d310");
+    assert_eq!(revision.parse::<Revision>().unwrap().to_string(), revision);
+    assert_eq!(position.parse::<Position>().unwrap().to_string(), position);
+    assert!(position.parse::<Revision>().is_err());
+    assert!(revision.parse::<Position>().is_err());
 }

@@ -42,8 +42,8 @@ pub struct WatchArguments {
 }
 
 fn parse_position(text: &str) -> Result<Position, &'static str> {
-    Position::parse(text)
-        .ok_or("expected a position printed by roo, such as 0x100000002-5c1e07a49be2d310")
+    text.parse()
+        .map_err(|_| "expected a position printed by roo, such as 0x100000002-5c1e07a49be2d310")
 }
 
 /// One line of output.

@@ -274,5 +274,6 @@ fn parse_id(id: &str) -> Result<i64, ConsoleError> {
 
 /// Parses a revision. A malformed one can't match any node, so it's reported as a conflict.
 fn parse_revision(text: &str) -> Result<Revision, ConsoleError> {
-    Revision::parse(text).ok_or(ConsoleError::ConcurrentChange)
+    text.parse::<Revision>()
+        .map_err(|_| ConsoleError::ConcurrentChange)
 }
