@@ -8,6 +8,7 @@ use super::{CallInfo, Client};
 use crate::error::Result;
 use crate::session::OnLoss;
 use crate::types::{Node, Reconfig};
+use crate::watch::OneshotWatch;
 
 impl Client {
     /// Returns the ensemble's configuration: the data of `/zookeeper/config`, regardless of the
@@ -22,6 +23,18 @@ impl Client {
             path: Some(CONFIG),
         };
         self.get_by_server_path(call_info, CONFIG).await
+    }
+
+    /// Like [`Client::config`], and sets a watch that fires when the configuration changes.
+    ///
+    /// # Errors
+    /// Like [`Client::config`].
+    pub async fn config_and_watch(&self) -> Result<(Node, OneshotWatch)> {
+        let root = Self {
+            chroot: "".into(),
+            ..self.clone()
+        };
+        root.get_and_watch(CONFIG).await
     }
 
     /// Changes the ensemble and returns the new configuration. If `from_config` is given, the

@@ -140,3 +140,14 @@ async fn unread_streams_end() {
     assert_eq!(soon(stream.next()).await, None);
     server.await_no_watches().await;
 }
+
+#[tokio::test]
+async fn the_configuration_is_watched_regardless_of_the_chroot() {
+    let (_server, root) = setup().await;
+    let client = root.with_chroot("/app").unwrap();
+    let (config, watch) = client.config_and_watch().await.unwrap();
+    assert_eq!(config, root.config().await.unwrap());
+    let removed = root.remove_watches("/zookeeper/config", WatchKind::Data);
+    removed.await.unwrap();
+    assert_eq!(soon(watch).await, Err(WatchEnd::Removed));
+}
