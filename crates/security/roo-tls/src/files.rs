@@ -101,8 +101,11 @@ impl StoreFile {
     }
 
     fn read(settings: &StoreSettings, role: Role) -> Result<Self, TlsError> {
-        let bytes =
-            read_file(&settings.path).map_err(|problem| TlsError::new(role.location(), problem))?;
+        let bytes = match &settings.content {
+            Some(content) => content.0.clone(),
+            None => read_file(&settings.path)
+                .map_err(|problem| TlsError::new(role.location(), problem))?,
+        };
         let password = match &settings.password {
             PasswordSource::None => None,
             PasswordSource::Text(text) => Some(text.clone()),

@@ -95,6 +95,7 @@ impl StoreKeys {
             path: self.path?,
             kind: self.kind,
             password: file.unwrap_or(self.password),
+            content: None,
         })
     }
 }

@@ -51,7 +51,9 @@ pub use names::{Names, names};
 pub use refusal::explain;
 pub use reload::{Expiry, Tls};
 pub use server::ServerTls;
-pub use settings::{ClientAuth, PasswordSource, StoreKind, StoreSettings, TlsSettings};
+pub use settings::{
+    ClientAuth, PasswordSource, StoreContent, StoreKind, StoreSettings, TlsSettings,
+};
 pub use subject::subject;
 
 #[cfg(test)]

@@ -151,6 +151,8 @@ pub struct StoreSettings {
     /// the content.
     pub kind: Option<StoreKind>,
     pub password: PasswordSource,
+    /// If set, no file is read, and `path` only names the store in messages.
+    pub content: Option<StoreContent>,
 }
 
 impl StoreSettings {
@@ -160,7 +162,26 @@ impl StoreSettings {
             path: path.into(),
             kind: None,
             password: PasswordSource::None,
+            content: None,
         }
+    }
+
+    /// A store without a file or a password, which messages call `name`.
+    pub fn in_memory(name: &str, content: Vec<u8>) -> Self {
+        Self {
+            content: Some(StoreContent(content)),
+            ..Self::at(name)
+        }
+    }
+}
+
+/// The bytes of a store. `Debug` hides them, since they may contain a private key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoreContent(pub(crate) Vec<u8>);
+
+impl fmt::Debug for StoreContent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
     }
 }
 

@@ -24,6 +24,7 @@ fn settings(dir: &Path) -> [TlsSettings; 2] {
             path,
             kind: Some(StoreKind::Pem),
             password: PasswordSource::None,
+            content: None,
         })
     };
     let trust_store = store("ca.pem", authority.certificate());

@@ -75,6 +75,7 @@ fn files_for_zkcli_have_javas_names_and_stores() {
         path: "/k.jks".into(),
         kind: Some(StoreKind::Jks),
         password: PasswordSource::File("/p".into()),
+        content: None,
     };
     assert_eq!(tls.key_store, Some(expected));
     assert_eq!(tls.trust_store, None, "an empty value means the default");
