@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use roo_client::{Client, ClientTls, Login, Options, StoreSettings, TlsSettings};
+use roo_client::{Client, ClientTls, Login, Options};
 
 /// Where to connect, and what proves who the client is.
 pub(crate) struct Access {
@@ -19,15 +19,10 @@ pub(crate) struct Access {
 
 /// Runs the example; the tests call this too. Returns the client's identities.
 pub(crate) async fn run(access: Access) -> Result<Vec<String>, Box<dyn std::error::Error>> {
-    let settings = TlsSettings {
-        trust_store: Some(StoreSettings::at(access.authority)),
-        key_store: Some(StoreSettings::at(access.certificate)),
-        ..TlsSettings::default()
-    };
-    let (tls, warnings) = ClientTls::load(settings)?;
-    for warning in warnings {
-        println!("{warning}");
-    }
+    let tls = ClientTls::builder()
+        .with_trust_store(access.authority, None)
+        .with_key_store(access.certificate, None)
+        .build()?;
     let options = Options::default()
         .with_tls(tls)
         .with_login(Login::digest_md5(&access.user, &access.password));

@@ -476,12 +476,3 @@ impl From<WatchEnd> for Error {
         Self::new(kind, "watch")
     }
 }
-
-#[cfg(feature = "tls")]
-impl From<roo_tls::TlsError> for Error {
-    /// Converts to [`ErrorKind::BadArguments`], with a message that names the invalid setting or
-    /// file.
-    fn from(error: roo_tls::TlsError) -> Self {
-        Self::new(ErrorKind::BadArguments(error.to_string()), "load TLS")
-    }
-}

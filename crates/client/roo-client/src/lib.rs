@@ -67,7 +67,7 @@
 //! |---|---|---|
 //! | `driver` | yes | [`Client::connect`], with sockets and timers from tokio |
 //! | `dns-srv` | no | connect strings of the form `dns-srv://name`, resolved with hickory-resolver |
-//! | `tls` | no | `Options::with_tls`, with rustls; certificates and keys from PEM files or Java's key stores |
+//! | `tls` | no | `Options::with_tls`, with rustls; certificates and keys from PEM or Java's key stores |
 //! | `sasl` | no | constructors for [`Login`]: Kerberos, DIGEST-MD5 and SCRAM-SHA-256 |
 
 // The modules, in reading order.
@@ -81,7 +81,7 @@
 // - `multi`: `Multi` and `MultiRead`
 // - `hosts`: connect strings
 // - `revision`: `Revision`, for conditional changes
-// - `login`, `options`: `Login` and `Options`
+// - `login`, `tls`, `options`: `Login`, `ClientTls` and `Options`
 // - `state`: `SessionState` and its stream
 // - `session`: the state machine that makes all decisions but does no I/O
 // - `hub`: the `Hub` between callers and that state machine
@@ -120,6 +120,8 @@ mod revision;
 mod session;
 mod state;
 pub mod subtree;
+#[cfg(feature = "tls")]
+mod tls;
 mod types;
 mod watch;
 
@@ -128,8 +130,6 @@ pub use roo_proto::acl::{Acl, Id};
 pub use roo_proto::error_code::ErrorCode;
 pub use roo_proto::ids::{SessionId, Zxid};
 pub use roo_proto::stat::Stat;
-#[cfg(feature = "tls")]
-pub use roo_tls::{ClientTls, PasswordSource, StoreKind, StoreSettings, TlsError, TlsSettings};
 
 pub use acls::Permissions;
 pub use client::{AdminReply, Client};
@@ -143,6 +143,8 @@ pub use multi::{Multi, MultiRead, OpResult, ReadResult};
 pub use options::{Backoff, Credentials, Options};
 pub use revision::Revision;
 pub use state::{SessionEvents, SessionState};
+#[cfg(feature = "tls")]
+pub use tls::{ClientTls, ClientTlsBuilder};
 pub use types::{
     Children, ChildrenPage, CreateOptions, Created, Node, NodeKind, Quota, QuotaStatus, Reconfig,
     Version,

@@ -133,15 +133,13 @@ impl Options {
     /// or addresses in the connect string. By default, connections are in plain text.
     ///
     /// ```no_run
-    /// use roo_client::{Client, ClientTls, Options, StoreSettings, TlsSettings};
+    /// use roo_client::{Client, ClientTls, Options};
     ///
     /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-    /// let settings = TlsSettings {
-    ///     trust_store: Some(StoreSettings::at("ca.pem")),
-    ///     key_store: Some(StoreSettings::at("client-alice.pem")),
-    ///     ..TlsSettings::default()
-    /// };
-    /// let (tls, _warnings) = ClientTls::load(settings)?;
+    /// let tls = ClientTls::builder()
+    ///     .with_trust_store("ca.pem", None)
+    ///     .with_key_store("client-alice.pem", None)
+    ///     .build()?;
     /// let options = Options::default().with_tls(tls);
     /// let client = Client::connect("zk1.example.com:2281", options).await?;
     /// # Ok(())
@@ -149,8 +147,8 @@ impl Options {
     /// ```
     #[cfg(feature = "tls")]
     #[must_use]
-    pub fn with_tls(mut self, tls: impl Into<std::sync::Arc<roo_tls::ClientTls>>) -> Self {
-        self.tls = Some(tls.into());
+    pub fn with_tls(mut self, tls: impl Into<crate::ClientTls>) -> Self {
+        self.tls = Some(tls.into().0);
         self
     }
 
@@ -259,7 +257,8 @@ impl Options {
     }
 
     /// See [`Self::with_tls`].
-    #[cfg(feature = "tls")]
+    #[doc(hidden)]
+    #[cfg(all(feature = "tls", feature = "internals"))]
     #[must_use]
     pub const fn tls(&self) -> Option<&std::sync::Arc<roo_tls::ClientTls>> {
         self.tls.as_ref()

@@ -4,15 +4,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use roo_client::{
-    Client, ClientTls, ErrorKind, NodeKind, Options, StoreSettings, TlsSettings, Version,
-    four_letter_word,
+    Client, ClientTls, ClientTlsBuilder, ErrorKind, NodeKind, Options, Version, four_letter_word,
 };
 use roo_server::testing::{Pki, days};
 use roo_testkit::proxy::Proxy;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::SHORT_TIMEOUT;
 use roo_tls::pki::Validity;
-use roo_tls::{ClientAuth, ServerTls};
+use roo_tls::{ClientAuth, ServerTls, TlsSettings};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -28,12 +27,15 @@ fn certify(pki: &Pki, names: &[&str], validity: Validity) {
 
 /// The options of a client with a certificate.
 fn alice(pki: &Pki) -> Options {
-    secure(pki.settings("alice.pem"))
+    secure(trusting(pki).with_key_store(pki.path("alice.pem"), None))
 }
 
-fn secure(settings: TlsSettings) -> Options {
-    let (tls, _) = ClientTls::load(settings).unwrap();
-    Options::default().with_tls(tls)
+fn trusting(pki: &Pki) -> ClientTlsBuilder {
+    ClientTls::builder().with_trust_store(pki.path("trust.pem"), None)
+}
+
+fn secure(tls: ClientTlsBuilder) -> Options {
+    Options::default().with_tls(tls.build().unwrap())
 }
 
 /// A proxy that accepts TLS.
@@ -110,17 +112,16 @@ async fn a_server_that_cannot_be_trusted_is_refused_with_a_reason() {
     let server = Server::start();
     let (pki, other) = (Pki::create(), Pki::create());
     let tls = TlsProxy::start(server.address, pki.settings("server.pem")).await;
-    let text = refused(tls.address, secure(other.client(None))).await;
+    let text = refused(tls.address, secure(trusting(&other))).await;
     assert_contains(&text, "unknown CA");
 
     certify(&pki, &["zk1.example.com"], days(1));
     let tls = TlsProxy::start(server.address, pki.settings("server.pem")).await;
     let text = refused(tls.address, alice(&pki)).await;
     assert_contains(&text, "for zk1.example.com, not for 127.0.0.1");
-    let unchecked = TlsSettings {
-        checks_server_names: false,
-        ..pki.settings("alice.pem")
-    };
+    let unchecked = trusting(&pki)
+        .with_key_store(pki.path("alice.pem"), None)
+        .with_hostname_verification(false);
     connect(&tls.address.to_string(), secure(unchecked)).await;
 
     let now = SystemTime::now();
@@ -140,14 +141,14 @@ async fn a_client_without_a_certificate_learns_that_it_needs_one() {
     let server = Server::start();
     let pki = Pki::create();
     let tls = TlsProxy::start(server.address, pki.settings("server.pem")).await;
-    let text = refused(tls.address, secure(pki.client(None))).await;
+    let text = refused(tls.address, secure(trusting(&pki))).await;
     assert_contains(&text, "requires a certificate");
     let optional = TlsSettings {
         client_auth: ClientAuth::None,
         ..pki.settings("server.pem")
     };
     let tls = TlsProxy::start(server.address, optional).await;
-    connect(&tls.address.to_string(), secure(pki.client(None))).await;
+    connect(&tls.address.to_string(), secure(trusting(&pki))).await;
 }
 
 #[tokio::test]
@@ -195,16 +196,49 @@ async fn renewed_certificates_are_used_for_the_next_connection() {
     connect(&tls.address.to_string(), options).await;
 }
 
+#[tokio::test]
+async fn certificates_come_from_files_or_memory() {
+    let server = Server::start();
+    let pki = Pki::create();
+    let tls = TlsProxy::start(server.address, pki.settings("server.pem")).await;
+    let ca = pki.authority.certificate();
+    let bob = pki.authority.client("bob", days(1)).unwrap();
+    let [chain, key, store] = ["chain.pem", "key.pem", "bob.p12"].map(|name| pki.path(name));
+    std::fs::write(&chain, &bob.certificates).unwrap();
+    std::fs::write(&key, &bob.key).unwrap();
+    std::fs::write(&store, bob.pkcs12(ca, "secret").unwrap()).unwrap();
+
+    let files = trusting(&pki).with_identity_files(chain, key);
+    let missing = ClientTls::builder().with_identity_files("/none/chain", "/none/key");
+    let stores = missing
+        .with_trust_store(&store, Some("secret"))
+        .with_key_store(&store, Some("secret"));
+    let memory = ClientTls::builder()
+        .with_ca_pem(ca)
+        .with_identity_pem(bob.certificates.trim_end(), &bob.key);
+    assert_contains(format!("{memory:?}"), "content: Some(..)");
+    for builder in [files, stores, memory] {
+        connect(&tls.address.to_string(), secure(builder)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_with_a_revoked_certificate_is_refused() {
+    let server = Server::start();
+    let pki = Pki::create();
+    let issued = pki.authority.server(&["127.0.0.1"], days(1)).unwrap();
+    pki.put("server.pem", &issued);
+    let list = pki.authority.revoke(&[&issued], days(1)).unwrap();
+    std::fs::write(pki.path("crl.pem"), list).unwrap();
+    let tls = TlsProxy::start(server.address, pki.settings("server.pem")).await;
+    let options = secure(trusting(&pki).with_crl_file(pki.path("crl.pem")));
+    assert_contains(&refused(tls.address, options).await, "has been revoked");
+}
+
 #[test]
 fn wrong_settings_are_an_error_of_the_client() {
-    let load = || -> roo_client::Result<ClientTls> {
-        let settings = TlsSettings {
-            trust_store: Some(StoreSettings::at("/none/ca.pem")),
-            ..TlsSettings::default()
-        };
-        Ok(ClientTls::load(settings)?.0)
-    };
-    let error = load().err().unwrap();
+    let tls = ClientTls::builder().with_trust_store("/none/ca.pem", None);
+    let error = tls.build().unwrap_err();
     assert!(matches!(error.kind(), ErrorKind::BadArguments(_)));
     assert!(error.to_string().contains("/none/ca.pem"), "{error}");
 }
