@@ -1,6 +1,7 @@
 //! Creates a node's missing ancestors, and lists children by their path on the server. Both can
 //! reach nodes outside the client's chroot.
 
+use roo_proto::acl::Acl;
 use roo_proto::jute::Reader;
 use roo_proto::path;
 use roo_proto::reply::decode;
@@ -18,7 +19,17 @@ impl Client {
     /// # Errors
     /// Like [`Client::create`], except for `NodeExists`.
     pub async fn create_parents(&self, path: &str) -> Result<()> {
+        self.create_parents_with_acl(path, &[Acl::open()]).await
+    }
+
+    /// Like [`Client::create_parents`], but the new ancestors get `acl`, which must allow this client
+    /// to create children. Existing ancestors keep their ACLs.
+    ///
+    /// # Errors
+    /// Like [`Client::create`], except for `NodeExists`.
+    pub async fn create_parents_with_acl(&self, path: &str, acl: &[Acl]) -> Result<()> {
         let (call_info, server_path) = self.prepare_call("create_parents", path)?;
+        let options = CreateOptions::new(NodeKind::Persistent, acl.to_vec());
         let mut ancestors = Vec::new();
         let mut current = &*server_path;
         while let Some((parent, _)) = path::split(current) {
@@ -31,8 +42,11 @@ impl Client {
         // Usually the parent exists. Otherwise go up to the first ancestor that can be created.
         let mut missing_count = ancestors.len();
         for (depth, ancestor) in ancestors.iter().enumerate() {
-            match self.ensure_with_open_acl(call_info, ancestor).await {
-                Ok(()) => {
+            match self
+                .ensure_server_path(call_info, ancestor, b"", &options)
+                .await
+            {
+                Ok(_) => {
                     missing_count = depth;
                     break;
                 }
@@ -41,15 +55,9 @@ impl Client {
             }
         }
         for ancestor in ancestors.iter().take(missing_count).rev() {
-            self.ensure_with_open_acl(call_info, ancestor).await?;
+            self.ensure_server_path(call_info, ancestor, b"", &options)
+                .await?;
         }
-        Ok(())
-    }
-
-    async fn ensure_with_open_acl(&self, call_info: CallInfo<'_>, server_path: &str) -> Result<()> {
-        let options = CreateOptions::from(NodeKind::Persistent);
-        self.ensure_server_path(call_info, server_path, b"", &options)
-            .await?;
         Ok(())
     }
 

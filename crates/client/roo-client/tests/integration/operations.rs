@@ -262,6 +262,19 @@ async fn identities_determine_permissions() {
 }
 
 #[tokio::test]
+async fn only_missing_parents_get_the_given_acl() {
+    let (_server, client) = setup().await;
+    client.create_parents("/a/b").await.unwrap();
+    let acl = [acls::ip("127.0.0.1")];
+    let created = client.create_parents_with_acl("/a/b/c/d", &acl).await;
+    created.unwrap();
+    assert_eq!(client.acl("/a").await.unwrap().0, acls::open());
+    for path in ["/a/b", "/a/b/c"] {
+        assert_eq!(client.acl(path).await.unwrap().0, acl);
+    }
+}
+
+#[tokio::test]
 async fn paths_are_below_the_chroot() {
     let server = Server::start();
     let hosts = format!("{}/app/one", server.address);
