@@ -9,6 +9,7 @@ mod ephemerals;
 mod final_checks;
 mod ledger;
 mod nemesis;
+mod production;
 mod recipes;
 mod recovery;
 mod roles;
@@ -64,6 +65,9 @@ pub(crate) struct ChaosArgs {
     /// latency level off
     #[arg(long, conflicts_with = "kinds")]
     soak: bool,
+    /// Create the ensemble with `roo init` in network namespaces, and add an operator and a hostile tenant
+    #[arg(long, conflicts_with_all = ["kinds", "soak", "trace"])]
+    production: bool,
     /// Only measure how a follower rejoins an ensemble with this many znodes
     #[arg(long, value_name = "ZNODES", num_args = 0..=1, default_missing_value = "1000000")]
     recovery: Option<u64>,
@@ -76,10 +80,16 @@ pub(crate) struct ChaosArgs {
 }
 
 impl ChaosArgs {
+    /// Whether the run is meant to last for hours, with a light load.
+    const fn is_long(&self) -> bool {
+        self.soak || self.production
+    }
+
     /// The arguments that choose the servers.
     fn ensemble(&self) -> String {
         match &self.kinds {
             Some(kinds) => format!("--kinds {kinds}"),
+            None if self.production => format!("--production --servers {}", self.servers),
             None => format!("--servers {}", self.servers),
         }
     }
@@ -124,6 +134,9 @@ const FAILING_DISK: &str = "the disk is failing";
 
 /// Runs the test.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
+    if args.production {
+        crate::network::isolate_process()?;
+    }
     let seed = args.seed.unwrap_or_else(fresh_seed);
     let outcome = in_work_dir_or_keep("chaos", args.keep, |dir| match args.recovery {
         Some(nodes) => recovery::measure(dir, nodes, seed),
@@ -140,9 +153,12 @@ struct Campaign {
 }
 
 impl Campaign {
-    fn new(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<Self> {
-        let (servers, minutes) = (args.ensemble(), args.minutes);
-        println!("chaos: {servers}, {minutes} minutes, --seed {seed}");
+    /// Prepares servers with a zoo.cfg of their own, which are connected through proxies.
+    fn configure(
+        args: &ChaosArgs,
+        dir: &Path,
+        random: Random,
+    ) -> Result<(Nemesis, Access, Option<Soak>)> {
         let builder = Cluster::builder(dir).members(&args.servers()?);
         let mut cluster = builder.settings(LINES).proxies().prepare()?;
         let (soak, access) = if args.soak {
@@ -157,23 +173,37 @@ impl Campaign {
             member.create_data_dir()?;
             member.configure(args.trace.then_some(level.as_str()).as_slice())?;
         }
+        let mut nemesis = Nemesis::new(cluster, random);
+        if args.soak {
+            nemesis.prepare_stalls(dir)?;
+        }
+        Ok((nemesis, access, soak))
+    }
+
+    fn new(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<Self> {
+        let (servers, minutes) = (args.ensemble(), args.minutes);
+        println!("chaos: {servers}, {minutes} minutes, --seed {seed}");
+        let (nemesis, access, soak) = if args.production {
+            let (nemesis, access) =
+                production::start(dir, args.servers.try_into()?, Random::new(seed))?;
+            (nemesis, access, None)
+        } else {
+            Self::configure(args, dir, Random::new(seed))?
+        };
         let context = Arc::new(Context {
-            clients: cluster.addresses(),
-            is_mixed: cluster.is_mixed(),
+            clients: nemesis.cluster.addresses(),
+            is_mixed: nemesis.cluster.is_mixed(),
+            has_hostile_tenant: args.production,
             ledger: Ledger::default(),
             recipes: RecipeLedger::default(),
             over: AtomicBool::new(false),
             access,
-            pause_ms: if args.soak {
+            pause_ms: if args.is_long() {
                 LONG_PAUSE_MS
             } else {
                 SHORT_PAUSE_MS
             },
         });
-        let mut nemesis = Nemesis::new(cluster, Random::new(seed));
-        if args.soak {
-            nemesis.prepare_stalls(dir)?;
-        }
         Ok(Self {
             nemesis,
             soak,
@@ -189,7 +219,13 @@ impl Campaign {
         if let Some(soak) = &self.soak {
             soak.start(&self.context, &mut self.nemesis.random)?;
         }
-        let threads = workers::start(&self.context, &mut self.nemesis.random);
+        let mut threads = workers::start(&self.context, &mut self.nemesis.random);
+        if args.production {
+            threads.push(production::start_hostile_tenant(
+                &mut self.nemesis,
+                Arc::clone(&self.context),
+            ));
+        }
         let outages = self.inject_faults(args);
         // Even if a fault has failed, the workers must end and the final checks must run.
         let healed = self.nemesis.heal();
@@ -236,7 +272,8 @@ impl Campaign {
         let length = Duration::from_secs_f64(args.minutes * 60.0);
         let (end, last_restart) = (Instant::now() + length, Instant::now() + length / 4);
         let only = args.only.as_deref().unwrap_or_default();
-        let faults = FAULTS.iter().chain(args.soak.then_some(&STALL_DISK));
+        let faults = FAULTS.iter().chain(args.is_long().then_some(&STALL_DISK));
+        let faults = faults.chain(production::ACTIONS.iter().filter(|_| args.production));
         let mut faults: Vec<_> = faults.filter(|it| it.0.contains(only)).collect();
         ensure!(!faults.is_empty(), "no fault has that name");
         loop {
@@ -262,6 +299,8 @@ impl Campaign {
                 if let Some(soak) = &mut self.soak {
                     pause(FAULT_INTERVAL.min(length / 40));
                     soak.measure(&mut self.nemesis, &self.context)?;
+                } else if args.production {
+                    pause((FAULT_INTERVAL / 6).min(length / 400));
                 }
             }
         }

@@ -12,6 +12,7 @@ pub(crate) mod requests;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +20,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use clap::Args;
 use roo_testkit::random::{Random, fresh_seed};
-use roo_testkit::servers::{Kind, Server, cpu_time, empty_dir, free_port, pause, root, status_of};
+use roo_testkit::servers::{
+    Kind, Server, cpu_time, empty_dir, free_port, output_of, pause, root, status_of,
+};
 use roo_testkit::session::Session;
 
 use self::client::Target;
@@ -59,7 +62,7 @@ pub(crate) struct CostArgs {
     /// Run only this program, as printed with a finding
     #[arg(long, value_name = "JSON")]
     replay: Option<String>,
-    /// For `outages --hostile`: send it to this running server, below the node `--top`
+    /// Send it to this running server, below the node `--top`
     #[arg(long, hide = true, requires = "replay")]
     against: Option<SocketAddr>,
     #[arg(long, hide = true, default_value = "/t")]
@@ -125,6 +128,14 @@ pub(crate) fn run(args: &CostArgs) -> Result<()> {
     std::fs::remove_dir_all(dir)?;
     ensure!(findings == 0, "{findings} steps cost too much");
     Ok(())
+}
+
+/// Runs a program against a running server, below the node `top`. It gets a process of its own, because
+/// its busy threads would delay this one's other clients.
+pub(crate) fn attack(program: &Program, server: SocketAddr, top: &str) -> Result<()> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["cost", "--replay", &program.text()]);
+    output_of(command.args([format!("--against={server}"), format!("--top={top}")])).map(drop)
 }
 
 /// Returns the number of findings.

@@ -129,11 +129,13 @@ impl ClusterBuilder {
                 settings: self.settings.clone(),
                 list: Vec::new(),
                 environment: Vec::new(),
+                command_line: Vec::new(),
                 kind,
                 profile: self.profile,
                 host: *host,
                 ports: [ports[0], ports[1], ports[2]],
                 data_dir: self.dir.join(id.to_string()),
+                log: self.dir.join(format!("{id}.log")),
                 server: None,
                 log_start: 0,
             });
@@ -165,11 +167,14 @@ pub struct Member {
     pub list: Vec<String>,
     /// Environment variables for each of its starts.
     pub environment: Vec<(&'static str, OsString)>,
+    /// The program and arguments that start it, instead of [`Server::command`].
+    pub command_line: Vec<OsString>,
     kind: Kind,
     profile: Profile,
     host: Ipv4Addr,
     ports: [u16; PORTS],
     data_dir: PathBuf,
+    log: PathBuf,
     server: Option<Server>,
     /// The length of the log at the last start.
     log_start: usize,
@@ -222,6 +227,11 @@ impl Member {
         &self.data_dir
     }
 
+    /// Makes the server's directory that of a host of `roo init`, with the data in a subdirectory.
+    pub fn use_host_layout(&mut self) {
+        self.data_dir.push("data");
+    }
+
     /// Creates the data directory with `myid`. The server can't tell whether it has lost data.
     pub fn create_data_dir(&self) -> Result<()> {
         fs::create_dir_all(&self.data_dir)?;
@@ -251,7 +261,7 @@ impl Member {
             fs::write(self.data_dir.join("initialize"), "")?;
         }
         fs::write(self.data_dir.join("myid"), my_id.to_string())?;
-        fs::write(self.data_dir.with_extension("log"), "")?;
+        fs::write(&self.log, "")?;
         self.configure(lines)?;
         self.restart()
     }
@@ -270,7 +280,11 @@ impl Member {
 
     /// Like [`Member::restart`], with these environment variables.
     pub fn restart_with(&mut self, environment: &[(&str, OsString)]) -> Result<()> {
-        let mut command = Server::command(self.kind, &self.data_dir)?;
+        let mut command = match self.command_line.first() {
+            Some(program) => Command::new(program),
+            None => Server::command(self.kind, &self.data_dir)?,
+        };
+        command.args(self.command_line.iter().skip(1));
         command.envs(self.environment.iter().chain(environment).cloned());
         self.spawn(command)
     }
@@ -279,7 +293,7 @@ impl Member {
     pub fn spawn(&mut self, command: Command) -> Result<()> {
         ensure!(!self.is_running(), "server {} runs", self.id);
         self.log_start = self.output().len();
-        let mut server = Server::run(command, self.kind, &self.data_dir, self.ports[2])?;
+        let mut server = Server::run(command, self.kind, &self.log, self.ports[2])?;
         server.address = self.address();
         self.server = Some(server);
         Ok(())
@@ -351,7 +365,7 @@ impl Member {
 
     /// What the server has written to stdout and stderr since its launch.
     pub fn output(&self) -> String {
-        fs::read_to_string(self.data_dir.with_extension("log")).unwrap_or_default()
+        fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// Like [`Member::output`], but only of the last process.

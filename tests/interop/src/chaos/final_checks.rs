@@ -13,7 +13,8 @@ use super::ledger::Node;
 use super::workers::{Context, EPHEMERAL_ROOT, TIMEOUT_MS, data_of};
 use crate::digests;
 
-/// Excluded from the comparison, since it contains the addresses of each server's proxies.
+/// Excluded from the comparison, since it contains the addresses of each server's proxies. Only
+/// the superuser can read the tokens below it.
 const CONFIG_NODE: &str = "/zookeeper/config";
 
 /// Reads all nodes of one server with their stats.
@@ -23,6 +24,9 @@ pub(super) fn read_tree(server: SocketAddr, random: Random) -> Result<BTreeMap<S
     let mut tree = BTreeMap::new();
     let mut paths = vec!["/".to_owned()];
     while let Some(path) = paths.pop() {
+        if path == CONFIG_NODE {
+            continue;
+        }
         let (data, stat) = data_of(&mut session, &wire::read(&path)).context(path.clone())?;
         for name in session.children(&path)? {
             let slash = if path == "/" { "" } else { "/" };
@@ -46,9 +50,8 @@ pub(super) fn verify(cluster: &Cluster, context: &Context, random: &mut Random) 
     let mut first: Option<BTreeMap<String, Node>> = None;
     for server in 0..cluster.size() {
         let name = format!("server {}", server + 1);
-        let mut tree =
-            read_tree(cluster[server].address(), random.branch()).context(name.clone())?;
-        tree.remove(CONFIG_NODE);
+        let tree = read_tree(cluster[server].address(), random.branch()).context(name.clone())?;
+
         context.ledger.verify(&tree).context(name.clone())?;
         context.recipes.verify(&tree).context(name.clone())?;
         let left = tree.keys().find(|path| {

@@ -1,17 +1,20 @@
 //! The faults. Each function injects one, ends it, and leaves an ensemble that must recover.
 
 mod disks;
+mod links;
 
 use std::time::Duration;
 
 use anyhow::Result;
 use roo_testkit::cluster::{Cluster, Member};
-use roo_testkit::proxy::Proxy;
+
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 
 use super::roles::{self, Roles};
+use crate::network::Network;
 use disks::Disk;
+use links::LinkFault;
 
 /// A fault's name, and the function that injects it.
 pub(super) type Fault = (&'static str, fn(&mut Nemesis) -> Result<()>);
@@ -70,10 +73,11 @@ pub(super) fn ends_processes(name: &str) -> bool {
 /// A fault of the server with this index.
 type ServerFault = fn(&mut Nemesis, usize) -> Result<()>;
 
-/// Injects faults into a cluster whose servers are connected through proxies.
+/// Injects faults into a cluster whose servers are connected through proxies, or through `network`.
 pub(super) struct Nemesis {
     pub(super) cluster: Cluster,
     pub(super) random: Random,
+    pub(super) network: Option<Network>,
     /// Whether no process may end any more.
     pub(super) keeps_processes: bool,
     disks: Vec<Disk>,
@@ -85,6 +89,7 @@ impl Nemesis {
         Self {
             cluster,
             random,
+            network: None,
             keeps_processes: false,
             disks,
         }
@@ -97,12 +102,12 @@ impl Nemesis {
 
     /// Ends all faults except those of disks.
     pub(super) fn heal(&mut self) -> Result<()> {
-        self.cluster.proxies().for_each(Proxy::open);
+        self.heal_links()?;
         self.cluster.running().try_for_each(Member::thaw)?;
         self.cluster.restart_all()
     }
 
-    fn wait(&mut self, low_ms: u64, high_ms: u64) {
+    pub(super) fn wait(&mut self, low_ms: u64, high_ms: u64) {
         pause(Duration::from_millis(self.random.between(low_ms, high_ms)));
     }
 
@@ -176,13 +181,13 @@ impl Nemesis {
     }
 
     fn cut_off(&mut self, server: usize) -> Result<()> {
-        self.cluster.around(server).for_each(Proxy::block);
+        self.isolate(server, LinkFault::Cut)?;
         self.heal_after(500, 4_000)
     }
 
     fn cut_pair(&mut self, low_ms: u64, high_ms: u64) -> Result<()> {
         let (one, other) = self.pair();
-        self.cluster.between(one, other).for_each(Proxy::block);
+        self.break_link(one, other, LinkFault::Cut)?;
         self.heal_after(low_ms, high_ms)
     }
 
@@ -191,31 +196,24 @@ impl Nemesis {
     }
 
     fn stall(&mut self, server: usize) -> Result<()> {
-        self.cluster.around(server).for_each(Proxy::stall);
+        self.isolate(server, LinkFault::Stall)?;
         self.heal_after(500, 5_000)
     }
 
     fn stall_one(&mut self) -> Result<()> {
         let (one, other) = self.pair();
-        let links = self.cluster.between(one, other);
-        links.take(1).for_each(Proxy::stall);
+        self.break_link(one, other, LinkFault::StallOneWay)?;
         self.heal_after(500, 5_000)
     }
 
-    fn slow_down(&mut self) {
-        for link in self.cluster.proxies() {
-            link.slow(Duration::from_millis(self.random.between(1, 60)));
-        }
-    }
-
     fn slow_links(&mut self) -> Result<()> {
-        self.slow_down();
+        self.slow_down()?;
         self.heal_after(1_000, 4_000)
     }
 
     fn slow_and_kill(&mut self) -> Result<()> {
         let leader = roles::await_leader(&mut self.cluster)?;
-        self.slow_down();
+        self.slow_down()?;
         self.wait(200, 1_000);
         self.kill(leader)?;
         self.heal_after(500, 2_000)

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use roo_client::{ClientTls, Login, Options, StoreSettings, TlsSettings};
+use roo_client::{ClientTls, Login, Options};
 use roo_testkit::cluster::Cluster;
 use roo_testkit::random::Random;
 use roo_testkit::servers::{Kind, Server, fetch, free_ports, hosts, output_of, roo_binary};
@@ -122,15 +122,10 @@ impl Soak {
                 .settings
                 .extend(lines.lines().map(str::to_owned));
         }
-        let settings = TlsSettings {
-            key_store: Some(StoreSettings::at(certificates.client)),
-            trust_store: Some(StoreSettings::at(certificates.ca)),
-            ..TlsSettings::default()
-        };
         let access = Access {
             hosts: hosts(&secure.iter().map(local).collect::<Vec<_>>()),
             options: Options::default()
-                .with_tls(ClientTls::load(settings)?.0)
+                .with_tls(client_tls(certificates.ca, certificates.client)?)
                 .with_login(Login::scram_sha_256(USER, PASSWORD)),
         };
         let soak = Self {
@@ -220,6 +215,14 @@ impl Soak {
         println!("the restored backup has all {} nodes", tree.len());
         server.stop()
     }
+}
+
+/// A client's TLS with these PEM files.
+pub(super) fn client_tls(ca: PathBuf, identity: PathBuf) -> Result<ClientTls> {
+    Ok(ClientTls::builder()
+        .with_trust_store(ca, None)
+        .with_key_store(identity, None)
+        .build()?)
 }
 
 fn text(path: &Path) -> Result<&str> {

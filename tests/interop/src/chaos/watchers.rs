@@ -70,7 +70,8 @@ pub(super) fn follow_feed(context: &Context, _name: &str, mut random: Random) ->
             continue;
         };
         let reply = FeedReply::decode(&body)?;
-        let is_recent = session.last_zxid() - position.0 < MIN_HISTORY;
+        let is_recent =
+            session.last_zxid() - position.0 < MIN_HISTORY && !context.has_hostile_tenant;
         ensure!(
             !(reply.status == Status::Gone && is_recent && connection == session.connections),
             "the history after {:x} is gone, although the same connection has just got there",

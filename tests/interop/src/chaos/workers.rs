@@ -48,6 +48,8 @@ pub(super) struct Context {
     pub(super) clients: Vec<std::net::SocketAddr>,
     /// Whether some servers are Apache's.
     pub(super) is_mixed: bool,
+    /// Whether another client may push the workers' changes out of the history at any time.
+    pub(super) has_hostile_tenant: bool,
     pub(super) ledger: Ledger,
     pub(super) recipes: RecipeLedger,
     pub(super) over: AtomicBool,

@@ -392,12 +392,7 @@ fn run_hostile(trial: &mut Trial) -> Result<()> {
             Program::random(&mut random),
             trial.address(random.pick(&[1, 2, 3])),
         );
-        // In this process, its busy threads would delay the other clients.
-        output_of(
-            Command::new(std::env::current_exe()?)
-                .args(["cost", "--replay", &program.text()])
-                .args([format!("--against={clients}"), format!("--top=/t{count}")]),
-        )?;
+        crate::cost::attack(&program, clients, &format!("/t{count}"))?;
         writeln!(
             log,
             "{:.0?} {} MB {clients} {}",

@@ -1,0 +1,211 @@
+//! An ensemble made by `roo init` on hosts in network namespaces, with an operator and a hostile tenant.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use roo_client::Options;
+use roo_testkit::cluster::{Cluster, Member};
+use roo_testkit::disk::with_preloading;
+use roo_testkit::random::Random;
+use roo_testkit::servers::{Kind, hosts, output_of, pause, roo_binary};
+
+use super::nemesis::{Fault, Nemesis};
+use super::roles::RECOVERY_WAIT;
+use super::soak::{Access, client_tls};
+use super::workers::Context;
+use crate::cost::program::Program;
+use crate::network::Network;
+
+/// Each host has its own address, so all use the default ports.
+const SECURE_PORT: u16 = 2281;
+
+/// Timeouts keep their defaults. Certificates, snapshots and scrubbing are renewed or repeated often.
+const SETTINGS: [&str; 11] = [
+    "maxSessionTimeout=60000",
+    "maxClientCnxns=0",
+    "4lw.commands.whitelist=*",
+    "snapCount=2000",
+    "scrub.intervalMs=20000",
+    "scrub.bytesPerSecond=100000000",
+    "changeHistoryDiskBytes=200000000",
+    "pki.lifetimeMs=600000",
+    "enforceQuota=true",
+    "admin.serverAddress=0.0.0.0",
+    "admin.api.enabled=true",
+];
+
+const TENANT: &str = "/hostile";
+const QUOTA: &str = "--nodes 20000 --size 20M --bytes-per-second 5M";
+
+/// What the operator does between the faults. Each command must succeed.
+pub(super) const ACTIONS: &[Fault] = &[
+    ("operator: transfer the leadership", |it| {
+        operate(it, &["leader transfer"])
+    }),
+    ("operator: save and check a backup", |it| {
+        operate(it, &["backup save --overwrite saved", "backup check saved"])
+    }),
+    ("operator: renew credentials", |it| {
+        operate(it, &["token create", "cert renew client-app.pem"])
+    }),
+    (
+        "operator: remove a server, and add it again",
+        remove_and_add,
+    ),
+    ("operator: let a server rejoin", rejoin),
+];
+
+/// Runs `roo init` and `roo join`. Later starts repeat these commands.
+pub(super) fn start(dir: &Path, servers: u8, random: Random) -> Result<(Nemesis, Access)> {
+    let network = Network::create(servers, dir)?;
+    let addresses = Vec::from_iter((1..=servers).map(|id| network.address(id)));
+    let secure = Vec::from_iter(addresses.iter().map(|it| (*it, SECURE_PORT).into()));
+    let builder = Cluster::builder(&dir.join("hosts")).servers(Kind::Roo, servers.into());
+    let mut nemesis = Nemesis::new(builder.hosts(addresses).prepare()?, random);
+    nemesis
+        .cluster
+        .members
+        .iter_mut()
+        .for_each(Member::use_host_layout);
+    nemesis.prepare_stalls(dir)?;
+    let token = dir.join("token");
+    for (id, member) in (1..).zip(&mut nemesis.cluster.members) {
+        let mut command = Command::new(with_preloading(roo_binary())?);
+        command.arg(if id == 1 { "init" } else { "join" });
+        command
+            .arg("--dir")
+            .arg(dir.join(format!("hosts/{id}")))
+            .arg("--token-file")
+            .arg(&token);
+        command.arg(format!("--host={}", member.address().ip()));
+        command.arg(format!("--plain-port={}", member.address().port()));
+        let command = network.command_on(id, command.args(SETTINGS.map(|it| format!("-D{it}"))));
+        member.command_line = [command.get_program()]
+            .into_iter()
+            .chain(command.get_args())
+            .map(Into::into)
+            .collect();
+        member.restart()?;
+        RECOVERY_WAIT.until("the host is a member", || {
+            member.check()?;
+            Ok(token.exists() && (id == 1 || member.output().contains("Joined as")))
+        })?;
+    }
+    nemesis.network = Some(network);
+    operate(
+        &mut nemesis,
+        &[
+            "cert client app",
+            &format!("create {TENANT}"),
+            &format!("quota set {TENANT} {QUOTA}"),
+        ],
+    )?;
+    let tls = client_tls(dir.join("hosts/1/ca.pem"), dir.join("hosts/client-app.pem"))?;
+    let (hosts, options) = (hosts(&secure), Options::default().with_tls(tls));
+    Ok((nemesis, Access { hosts, options }))
+}
+
+/// A member's machine.
+struct Host {
+    /// The directory of `roo init`.
+    dir: PathBuf,
+    /// The argument for `nsenter` that selects its network.
+    namespace: OsString,
+}
+
+impl Host {
+    fn of(member: &Member) -> Self {
+        Self {
+            dir: member.data_dir().with_file_name(""),
+            namespace: member.command_line[1].clone(),
+        }
+    }
+
+    /// Runs a command there, as the operator.
+    fn roo(&self, line: &str) -> Result<String> {
+        let mut command = Command::new("nsenter");
+        command
+            .arg(&self.namespace)
+            .arg(roo_binary())
+            .args(line.split(' '));
+        output_of(
+            command
+                .current_dir(self.dir.join(".."))
+                .env("ROO_DIR", &self.dir),
+        )
+    }
+}
+
+/// Runs commands on any host of a complete ensemble.
+fn operate(nemesis: &mut Nemesis, lines: &[&str]) -> Result<()> {
+    nemesis.await_complete()?;
+    let host = Host::of(&nemesis.cluster[nemesis.random.below(nemesis.cluster.size())]);
+    lines.iter().try_for_each(|line| host.roo(line).map(drop))
+}
+
+fn remove_and_add(nemesis: &mut Nemesis) -> Result<()> {
+    let roles = nemesis.await_complete()?;
+    let (host, id) = (
+        Host::of(&nemesis.cluster[roles.leader]),
+        nemesis.cluster[nemesis.random.pick(&roles.followers)].id,
+    );
+    let config = host.roo("config")?;
+    let line = config
+        .lines()
+        .find(|it| it.starts_with(&format!("server.{id}=")))
+        .context("the server isn't a member")?;
+    host.roo(&format!("member remove {id}"))?;
+    nemesis.wait(0, 2_000);
+    host.roo(&format!("member add {line}")).map(drop)
+}
+
+fn rejoin(nemesis: &mut Nemesis) -> Result<()> {
+    nemesis.await_complete()?;
+    let server = nemesis.random.below(nemesis.cluster.size());
+    let member = &mut nemesis.cluster[server];
+    member.stop()?;
+    Host::of(member).roo(&format!(
+        "recover {}/zoo.cfg --rejoin --accept-data-loss",
+        member.id
+    ))?;
+    member.restart()?;
+    nemesis.await_complete().map(drop)
+}
+
+/// Runs random programs of the cost fuzzer in the tenant's subtree, until the run is over.
+pub(super) fn start_hostile_tenant(nemesis: &mut Nemesis, context: Arc<Context>) -> JoinHandle<()> {
+    let (host, mut random) = (Host::of(&nemesis.cluster[0]), nemesis.random.branch());
+    thread::spawn(move || {
+        let mut count = 0;
+        while !context.is_over() {
+            let program = Program {
+                has_quota: false,
+                ..Program::random(&mut random)
+            };
+            let (server, top) = (random.pick(&context.clients), format!("{TENANT}/t"));
+            // The server may be down.
+            count += u64::from(crate::cost::attack(&program, server, &top).is_ok());
+            let removed =
+                RECOVERY_WAIT
+                    .every_ms(1_000)
+                    .until_ok("the tenant's nodes are deleted", || {
+                        if host.roo(&format!("ls {TENANT}"))?.contains('t') {
+                            host.roo(&format!("deleteall {top}"))?;
+                        }
+                        Ok(())
+                    });
+            if let Err(error) = removed {
+                context
+                    .ledger
+                    .record_violation(format!("{:.1000}", format!("{error:#}")));
+            }
+            pause(Duration::from_millis(random.between(0, 60_000)));
+        }
+        println!("{count} programs of the hostile tenant");
+    })
+}
