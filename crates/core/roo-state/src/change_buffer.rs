@@ -79,6 +79,9 @@ impl<'a> AppliedChange<'a> {
 /// A segment is sealed at the end of the transaction with which it reaches this size.
 const MAX_SEGMENT_BYTES: usize = 256 << 10;
 
+/// Likewise for the size of its records in the log, all of which are read to load its values.
+const MAX_SEGMENT_LOG_BYTES: usize = 4 << 20;
+
 /// Bounds the memory of the summaries.
 const MAX_SEGMENTS: usize = 1 << 16;
 
@@ -93,6 +96,8 @@ struct OpenSegment {
     contents: Vec<u8>,
     subtrees: Subtrees,
     transactions: usize,
+    /// An upper bound for the size of its transactions in the log.
+    record_bytes: usize,
     /// See [`Summary::logged_bytes`].
     logged_bytes: u64,
     /// Whether the current transaction is too large to be recorded.
@@ -274,11 +279,19 @@ impl ChangeBuffer {
         entries.push(entry);
     }
 
-    /// Records the fingerprint of a transaction whose changes have all been recorded.
+    /// Records the fingerprint of a transaction whose changes have all been recorded. It takes up to
+    /// `record_bytes` in the log.
     #[inline]
-    pub(crate) fn end_transaction(&mut self, zxid: Zxid, time: i64, stat_hash: u64) {
+    pub(crate) fn end_transaction(
+        &mut self,
+        zxid: Zxid,
+        time: i64,
+        stat_hash: u64,
+        record_bytes: usize,
+    ) {
         self.fingerprints.record(zxid, time, stat_hash);
         self.open.transactions += 1;
+        self.open.record_bytes = self.open.record_bytes.saturating_add(record_bytes);
         let open = &self.open;
         let bytes = open.events.own_memory()
             + open.contents.len()
@@ -286,6 +299,7 @@ impl ChangeBuffer {
         // ACLs have a higher limit, or each change of a node with a long one would fill a segment.
         if bytes >= MAX_SEGMENT_BYTES.min(self.section_bytes / 8)
             || open.events.memory() > self.section_bytes / 2
+            || open.record_bytes >= MAX_SEGMENT_LOG_BYTES
             || self.has_too_many_acls()
             || open.has_overflowed
         {

@@ -191,13 +191,13 @@ impl State {
     /// buffer in clients' resume tokens, and should be random.
     pub fn start_change_buffer(&mut self, after: Zxid, id: u64) {
         self.change_buffer = ChangeBuffer::new(&self.rules, after.max(self.last_zxid), id);
-        self.record_fingerprint(self.last_zxid, UNKNOWN_TIME);
+        self.record_fingerprint(self.last_zxid, UNKNOWN_TIME, 0);
     }
 
     /// Records the fingerprint of the current tree, which is the result of the transaction `zxid`.
-    pub(crate) fn record_fingerprint(&mut self, zxid: Zxid, time: i64) {
+    pub(crate) fn record_fingerprint(&mut self, zxid: Zxid, time: i64, record_bytes: usize) {
         self.change_buffer
-            .end_transaction(zxid, time, self.tree.stat_hash);
+            .end_transaction(zxid, time, self.tree.stat_hash, record_bytes);
     }
 
     /// The latest changes.

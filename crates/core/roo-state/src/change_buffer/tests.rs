@@ -514,3 +514,20 @@ fn a_node_that_exists_again_is_reported_as_created_before_its_children() {
         "3 NodeDataChanged /a"
     );
 }
+
+#[test]
+fn records_that_change_nothing_fill_a_segment_too() {
+    let mut state = state(8 << 20);
+    let path = format!("/{}", "x".repeat(1023));
+    create(&mut state, node(&path), 0);
+    let check = Txn::Check { path, version: 0 };
+    for sealed in 1..=2 {
+        apply(
+            &mut state,
+            0,
+            Txn::Multi(vec![check.clone(); MAX_SEGMENT_LOG_BYTES / 1024]),
+        );
+        set(&mut state, "/a", b"1");
+        assert_eq!(state.change_buffer.sealed.len(), sealed);
+    }
+}
