@@ -171,6 +171,7 @@ impl Iterator for Blocks {
 pub struct ChangeFiles {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    is_listed: bool,
     files: BTreeMap<u64, FileInfo>,
     /// The highest number that a file has had.
     newest: u64,
@@ -213,25 +214,47 @@ pub fn remove_all(disk: &dyn Disk, root: &Path) -> Result<(), StoreError> {
 }
 
 impl ChangeFiles {
-    /// Lists the files below the data directory `root`. Changes nothing.
+    /// The files below the data directory `root`, which aren't listed yet.
     #[must_use]
-    pub fn find(disk: &Arc<dyn Disk>, root: &Path) -> Self {
-        let (dir, mut files) = (root.join(DIR), BTreeMap::new());
-        for (number, path, len) in list(&**disk, &dir).unwrap_or_default() {
-            let modified = disk.modified(&path).unwrap_or(WallTime(0));
-            files
+    pub fn new(disk: &Arc<dyn Disk>, root: &Path) -> Self {
+        Self {
+            disk: Arc::clone(disk),
+            dir: root.join(DIR),
+            is_listed: false,
+            files: BTreeMap::new(),
+            newest: 0,
+            open: None,
+        }
+    }
+
+    /// Lists the files below the data directory `root`. Changes nothing.
+    ///
+    /// # Errors
+    /// If their directory can't be read.
+    pub fn find(disk: &Arc<dyn Disk>, root: &Path) -> Result<Self, StoreError> {
+        let mut files = Self::new(disk, root);
+        files.ensure_listed()?;
+        Ok(files)
+    }
+
+    /// Lists the files, unless that has succeeded before.
+    ///
+    /// # Errors
+    /// If their directory can't be read.
+    pub fn ensure_listed(&mut self) -> Result<(), StoreError> {
+        if self.is_listed {
+            return Ok(());
+        }
+        for (number, path, len) in list(&*self.disk, &self.dir)? {
+            let modified = self.disk.modified(&path).unwrap_or(WallTime(0));
+            self.files
                 .entry(number)
                 .or_insert(FileInfo { bytes: 0, modified })
                 .bytes += len;
+            self.newest = self.newest.max(number);
         }
-        let newest = files.keys().next_back().copied().unwrap_or(0);
-        Self {
-            disk: Arc::clone(disk),
-            dir,
-            files,
-            newest,
-            open: None,
-        }
+        self.is_listed = true;
+        Ok(())
     }
 
     fn path(&self, number: u64, extension: &str) -> PathBuf {
@@ -284,6 +307,7 @@ impl ChangeFiles {
         contents: &[&[u8]],
         now: WallTime,
     ) -> io::Result<(u64, u64)> {
+        self.ensure_listed().map_err(io::Error::other)?;
         let (mut data, mut index) = match self.open.take() {
             Some(open) => open,
             None => {
@@ -336,8 +360,32 @@ impl ChangeFiles {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
     use crate::encryption::tests::disks;
+    use crate::testing::hooked_disk::hooked;
+
+    #[test]
+    fn files_that_cannot_be_listed_are_not_overwritten() {
+        let (sim, root) = (crate::sim_disk::SimDisk::new(), Path::new("/d"));
+        let failing_once = || {
+            let fails = AtomicBool::new(true);
+            hooked(&sim, move |_| {
+                if fails.swap(false, Ordering::Relaxed) {
+                    return Err(rustix::io::Errno::MFILE.into());
+                }
+                Ok(())
+            })
+        };
+        assert!(ChangeFiles::find(&failing_once(), root).is_err());
+        for number in 1..=2 {
+            let mut files = ChangeFiles::new(&failing_once(), root);
+            let mut append = || files.append(b"", b"", &[], WallTime(0));
+            append().unwrap_err();
+            assert_eq!(append().unwrap().0, number);
+        }
+    }
 
     #[test]
     fn a_lack_of_descriptors_is_not_damage() {
@@ -351,11 +399,7 @@ mod tests {
             }
         }
         let disk: Arc<dyn Disk> = Arc::new(Exhausted(Default::default()));
-        assert!(
-            ChangeFiles::find(&disk, Path::new("/d"))
-                .read(1, 0)
-                .is_err()
-        );
+        assert!(ChangeFiles::new(&disk, Path::new("/d")).read(1, 0).is_err());
     }
 
     #[test]
@@ -363,11 +407,11 @@ mod tests {
         for sim in disks() {
             let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(sim.clone()), Path::new("/d"));
             let parts: [&[u8]; 3] = [b"secret summary", b"secret events", b"secret contents"];
-            ChangeFiles::find(&disk, root)
+            ChangeFiles::new(&disk, root)
                 .append(parts[0], parts[1], &[parts[2]], WallTime(0))
                 .unwrap();
             let read = || {
-                let (files, mut found) = (ChangeFiles::find(&disk, root), Vec::new());
+                let (files, mut found) = (ChangeFiles::find(&disk, root).unwrap(), Vec::new());
                 files.read_indexes(|number, offset, summary| {
                     found.push(summary.to_vec());
                     found.extend(files.read(number, offset).unwrap().into_iter().flatten());

@@ -96,7 +96,10 @@ impl StoredData {
         // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;
         let mut loader = TreeLoader::new(disk.as_ref(), dir, load_settings(config));
-        loader.continue_changes(&ChangeFiles::find(disk, dir.root()));
+        match ChangeFiles::find(disk, dir.root()) {
+            Ok(files) => loader.continue_changes(&files),
+            Err(error) => tracing::warn!(%error, "starting without the saved change history"),
+        }
         let node = startup.load(&mut loader)?;
         let mut loaded = loader.into_state();
         node.set_config_node(&mut loaded.state);

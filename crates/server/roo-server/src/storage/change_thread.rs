@@ -58,7 +58,7 @@ pub(crate) struct ChangeThread {
 impl ChangeThread {
     pub(crate) fn new(shared: Arc<StorageContext>, config: &ServerConfig) -> Self {
         Self {
-            files: ChangeFiles::find(&shared.disk, shared.dir.root()),
+            files: ChangeFiles::new(&shared.disk, shared.dir.root()),
             max_bytes: config.change_history_disk_bytes,
             max_age_ms: config.change_history_age_ms,
             rolled_at: shared.clock.now(),
@@ -72,7 +72,10 @@ impl ChangeThread {
     pub(crate) fn run(mut self) {
         loop {
             let is_stopping = self.shared.stopping.load(Ordering::SeqCst);
-            self.remove_old_files();
+            match self.files.ensure_listed() {
+                Ok(()) => self.remove_old_files(),
+                Err(error) => self.warn(&error.to_string()),
+            }
             let unsaved = self
                 .shared
                 .state

@@ -20,8 +20,9 @@ pub(super) fn logs_of_history(shared: &StorageContext) -> Option<NeededLogs> {
     );
     drop(state);
     let limit = shared.config.lock().change_history_disk_bytes;
-    let max_bytes =
-        limit.saturating_sub(ChangeFiles::find(&shared.disk, shared.dir.root()).bytes());
+    // A passing error must not cost the history its logs.
+    let max_bytes = ChangeFiles::find(&shared.disk, shared.dir.root())
+        .map_or(limit, |files| limit.saturating_sub(files.bytes()));
     can_spare(&*shared.disk, &shared.dir.logs, 0, snapshot_bytes)
         .then_some(NeededLogs { after, max_bytes })
 }
