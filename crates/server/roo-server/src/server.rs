@@ -222,6 +222,7 @@ impl BoundServer {
             scrub: Arc::default(),
             segments: Arc::default(),
             log_index: Arc::default(),
+            keeps_history_logs: Arc::default(),
             salvage: Arc::default(),
             has_digest_mismatch: false.into(),
             session_secrets: passwords.secrets,

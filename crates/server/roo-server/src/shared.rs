@@ -92,6 +92,8 @@ pub struct Shared {
     pub(crate) scrub: Arc<ScrubState>,
     pub(crate) segments: Arc<SegmentCache>,
     pub(crate) log_index: Arc<Mutex<log_index::LogIndex>>,
+    /// Whether the last purge may have kept logs only for the change history.
+    pub(crate) keeps_history_logs: Arc<AtomicBool>,
     /// The records that this server offers to others whose logs are damaged.
     pub(crate) salvage: Arc<salvage::Source>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].

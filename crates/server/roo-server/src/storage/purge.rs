@@ -1,5 +1,6 @@
 //! Removes the snapshots and logs that neither a restart, the backup nor the change history needs.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roo_config::ServerConfig;
@@ -9,7 +10,7 @@ use roo_store::retention::{self, Exemptions, NeededLogs, PurgeReport};
 use roo_telemetry::counters::Counters;
 
 use crate::shared::storage_context::StorageContext;
-use crate::storage::disk_space::can_spare;
+use crate::storage::disk_space::{can_spare, is_nearly_full};
 
 /// The old logs that are kept for the change history; `None` if it needs none, or their disk lacks space.
 pub(super) fn logs_of_history(shared: &StorageContext) -> Option<NeededLogs> {
@@ -25,6 +26,21 @@ pub(super) fn logs_of_history(shared: &StorageContext) -> Option<NeededLogs> {
         .map_or(limit, |files| limit.saturating_sub(files.bytes()));
     can_spare(&*shared.disk, &shared.dir.logs, 0, snapshot_bytes)
         .then_some(NeededLogs { after, max_bytes })
+}
+
+/// Removes the logs that only the change history needs if `bytes` more might not fit into the log.
+///
+/// This must precede the write, because repeating a failed one isn't safe: its error may be the only
+/// report that earlier pages were lost.
+pub(super) fn make_room_for_write(shared: &StorageContext, bytes: u64) {
+    if shared.keeps_history_logs.load(Ordering::Relaxed)
+        && is_nearly_full(&*shared.disk, &shared.dir.logs, bytes)
+    {
+        let purge = Purge::of(&shared.config.lock());
+        if let Some(purge) = purge {
+            purge.run_keeping(shared, None);
+        }
+    }
 }
 
 /// How old files are removed.
@@ -50,6 +66,10 @@ impl Purge {
 
     /// Removes the old snapshots and logs, and logs the outcome.
     pub(crate) fn run(&self, shared: &StorageContext) {
+        self.run_keeping(shared, logs_of_history(shared));
+    }
+
+    fn run_keeping(&self, shared: &StorageContext, history: Option<NeededLogs>) {
         let (disk, dir, cluster_id) = (
             shared.disk.as_ref(),
             &shared.dir,
@@ -57,18 +77,21 @@ impl Purge {
         );
         let backup = shared.backup.as_ref();
         let exemptions = Exemptions {
-            history: logs_of_history(shared),
+            history,
             upto: cluster_id.purge_exempt_upto(self.policy.is_configured, shared.clock.wall()),
             unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
         };
-        let PurgeReport { files, unsaved } =
-            match retention::purge(disk, dir, self.policy.retain, exemptions) {
-                Ok(purged) => purged,
-                Err(error) => {
-                    tracing::error!(%error, "cannot remove old snapshots and logs");
-                    return;
-                }
-            };
+        let purged = retention::purge(disk, dir, self.policy.retain, exemptions);
+        shared
+            .keeps_history_logs
+            .store(history.is_some(), Ordering::Relaxed);
+        let PurgeReport { files, unsaved } = match purged {
+            Ok(purged) => purged,
+            Err(error) => {
+                tracing::error!(%error, "cannot remove old snapshots and logs");
+                return;
+            }
+        };
         if !files.is_empty() {
             tracing::info!(files = files.len(), "old snapshots and logs removed");
         }

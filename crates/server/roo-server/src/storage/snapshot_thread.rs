@@ -94,8 +94,6 @@ impl SnapshotThread {
     /// Runs until the server stops.
     pub(crate) fn run(self) {
         let mut next_purge = Instant::now();
-        // Logs that a purge has kept for the change history must go as soon as space runs short.
-        let mut keeps_history = false;
         // Work that arrived while a snapshot was being written.
         let mut waiting = None;
         loop {
@@ -103,6 +101,8 @@ impl SnapshotThread {
                 Some(_) => next_purge.saturating_duration_since(Instant::now()),
                 None => limits::LONG_WAIT,
             };
+            // Logs that a purge has kept for the change history must go as soon as space runs short.
+            let keeps_history = self.shared.keeps_history_logs.load(Ordering::Relaxed);
             let wait = if self.is_disk_full || keeps_history {
                 wait.min(DISK_FULL_INTERVAL)
             } else {
@@ -136,7 +136,6 @@ impl SnapshotThread {
                     || (keeps_history && logs_of_history(&self.shared).is_none()))
             {
                 next_purge = Instant::now() + purge.interval;
-                keeps_history = logs_of_history(&self.shared).is_some();
                 purge.run(&self.shared);
             }
         }

@@ -28,6 +28,7 @@ use crate::shared::log_index::LogIndex;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::filler_thread::{self, Pacer};
 use crate::storage::host::{ServerHost, SnapshotSlices, or_abort};
+use crate::storage::purge::make_room_for_write;
 
 /// The maximum number of records that the replica thread writes and syncs itself while the storage
 /// thread is idle.
@@ -311,6 +312,8 @@ impl LogSyncer {
 
     /// Executes all jobs on this thread. Breaks if the thread must stop.
     fn run_to_end(&mut self) -> ControlFlow<()> {
+        let bytes = self.unwritten_bytes.load(Ordering::Relaxed);
+        make_room_for_write(&self.shared, bytes as u64);
         loop {
             let began = Instant::now();
             match or_abort(self.worker.run(&mut self.jobs, &mut self.host)) {
