@@ -92,6 +92,8 @@ fn a_recreated_node_has_other_etags() {
     let (node, acl) = ("/v1/nodes/a", "/v1/acl/a");
     for has_extensions in [true, false] {
         let server = Server::start(|config| config.keeper_extensions = has_extensions);
+        // The API's client only checks and writes in one step if it finds this node.
+        assert_eq!(server.get("/v1/nodes/keeper/feature_flags").status, 200);
         for (method, url, body, done) in [
             ("PUT", node, &b"x"[..], 200),
             ("PUT", acl, OPEN, 200),

@@ -48,10 +48,19 @@ pub(super) enum Translation {
 /// The feature flags that clients get: none if there are no extensions.
 #[must_use]
 pub(crate) fn offered_flags(shared: &Shared, config: &ServerConfig, state: &State) -> u16 {
-    let is_offered = config.keeper_extensions
-        && state.tree.find(KEEPER).is_none()
-        && shared.ensemble.has_extensions();
-    match (is_offered, config.extended_types_enabled) {
+    if config.keeper_extensions && state.tree.find(KEEPER).is_none() {
+        supported_flags(shared, config)
+    } else {
+        0
+    }
+}
+
+/// The feature flags that work with the current leader.
+fn supported_flags(shared: &Shared, config: &ServerConfig) -> u16 {
+    match (
+        shared.ensemble.has_extensions(),
+        config.extended_types_enabled,
+    ) {
         (false, _) => 0,
         (true, false) => FLAGS & !CREATE_TTL_FLAG,
         (true, true) => FLAGS,
@@ -103,7 +112,7 @@ impl Round<'_> {
         if !may_be_virtual_node(path) {
             return;
         }
-        let Some(data) = self.virtual_node_data(path) else {
+        let Some(data) = self.virtual_node_data(conn, path) else {
             return;
         };
         // RooKeeper's own extensions don't change the form of other requests.
@@ -122,7 +131,7 @@ impl Round<'_> {
 
     /// The content of the virtual node at `path`, if there is one.
     // Compat: C-220 Apache has none of the nodes that announce ClickHouse's extensions.
-    fn virtual_node_data(&self, path: &str) -> Option<Vec<u8>> {
+    fn virtual_node_data(&self, conn: &Connection, path: &str) -> Option<Vec<u8>> {
         // Compat: C-227 announces paginated lists of children, which Apache lacks.
         if path == pages::ANNOUNCEMENT {
             return Some(pages::EXTENSIONS.into());
@@ -131,7 +140,12 @@ impl Round<'_> {
         if path == feed::ANNOUNCEMENT {
             return self.state.change_buffer().is_enabled().then(Vec::new);
         }
-        let flags = offered_flags(self.shared, self.config, self.state);
+        // The HTTP API and the console need the extensions to make conditional writes atomic.
+        let flags = if conn.stream.is_local() {
+            supported_flags(self.shared, self.config)
+        } else {
+            offered_flags(self.shared, self.config, self.state)
+        };
         let data = match path {
             "/keeper/feature_flags" => flags.to_be_bytes().into(),
             "/keeper/api_version" => API_VERSION.into(),
