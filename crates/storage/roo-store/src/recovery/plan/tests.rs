@@ -542,3 +542,23 @@ fn only_a_members_own_directory_has_served() {
     );
     assert!(!served("5", |it| it.file_id.push('0')), "copied");
 }
+
+#[test]
+fn a_copy_of_a_standalone_server_does_not_continue_the_originals_backup() {
+    for was_member in [false, true] {
+        let disk = with_newest_log("/d");
+        let store = start(&disk, "/d", "/d", 2).unwrap();
+        store.meta().change(|it| {
+            it.cluster.backup = Some("/backup".into());
+            it.cluster.was_member = was_member;
+        });
+        store.meta().save().unwrap();
+        let original = store.meta().get().cluster.id;
+        drop(store);
+        assert_eq!(plan(&disk, "/d").meta.cluster.id, original);
+        disk.move_to("clone");
+        let copy = open(&disk, "/d", "/d", 4).unwrap().cluster;
+        assert_eq!(copy.id == original, was_member);
+        assert_eq!(copy.original_backup, None);
+    }
+}
