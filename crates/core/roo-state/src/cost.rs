@@ -14,6 +14,9 @@ const EPHEMERAL_BYTES: u64 = 48;
 /// What the leader keeps for each parent of a session's nodes while that session ends.
 pub(crate) const ENDING_PARENT_BYTES: u64 = 400;
 
+/// A session's entry in the state, and its copy in a snapshot.
+pub(crate) const SESSION_BYTES: u64 = 64;
+
 /// An interned ACL without its entries.
 const ACL_BYTES: u64 = 160;
 
@@ -27,10 +30,16 @@ pub(crate) const fn of_nodes(count: u64, ephemerals: u64, bytes: u64) -> u64 {
     count * NODE_BYTES + ephemerals * EPHEMERAL_BYTES + bytes
 }
 
-/// The cost of an ACL. Its strings count twice, because a snapshot encodes all ACLs at once.
+/// The cost of an ACL.
 pub(crate) fn of_acl(list: &[Acl]) -> u64 {
-    let entry = |acl: &Acl| ACL_ENTRY_BYTES + 2 * (acl.id.scheme.len() + acl.id.id.len());
-    ACL_BYTES + list.iter().map(entry).sum::<usize>() as u64
+    let strings = list.iter().map(|acl| acl.id.scheme.len() + acl.id.id.len());
+    of_acl_entries(list.len(), strings.sum())
+}
+
+/// The cost of an ACL with `count` entries. Its strings count twice, because a snapshot encodes all ACLs
+/// at once.
+pub(crate) const fn of_acl_entries(count: usize, string_bytes: usize) -> u64 {
+    ACL_BYTES + (count * ACL_ENTRY_BYTES + 2 * string_bytes) as u64
 }
 
 /// How much memory of deleted and overwritten nodes doesn't count towards the tree's `limit`. It must fit

@@ -163,7 +163,7 @@ pub fn read_snapshot(
     file: &SnapshotFile,
     settings: &LoadSettings,
 ) -> Result<LoadedSnapshot, StoreError> {
-    let mut read = read_state(SnapshotReader::open(disk, file)?, settings)?;
+    let mut read = read_state(SnapshotReader::open(disk, file)?, settings, u64::MAX)?;
     read.state.set_last_zxid(file.zxid);
     Ok(read)
 }
@@ -171,21 +171,32 @@ pub fn read_snapshot(
 /// Reads a snapshot to its end. The state has no zxid yet.
 ///
 /// # Errors
-/// When it's damaged.
+/// When it's damaged, or its data costs more than `memory_bytes`.
 pub fn read_state(
     mut reader: SnapshotReader,
     settings: &LoadSettings,
+    memory_bytes: u64,
 ) -> Result<LoadedSnapshot, StoreError> {
-    let state = read_with(&mut reader, |stream| load_state(stream, settings))?;
+    let state = read_with(&mut reader, |stream| {
+        load_state(stream, settings, memory_bytes)
+    })?;
     let trailer = reader.finish()?;
     Ok(LoadedSnapshot { state, trailer })
 }
 
 /// Loads a state on two threads: a new thread decodes the nodes, and the caller's adds them to the
 /// tree.
-fn load_state(source: &mut dyn Source, settings: &LoadSettings) -> Result<State, LoadError> {
-    let (mut decoder, mut builder) =
-        snapshot::begin_loading(source, settings.rules.clone(), settings.hash_seed)?;
+fn load_state(
+    source: &mut dyn Source,
+    settings: &LoadSettings,
+    memory_bytes: u64,
+) -> Result<State, LoadError> {
+    let (mut decoder, mut builder) = snapshot::begin_loading(
+        source,
+        settings.rules.clone(),
+        settings.hash_seed,
+        memory_bytes,
+    )?;
     let (batch_sender, batches) = mpsc::sync_channel::<Nodes>(DECODED_BATCHES);
     let (recycle_sender, recycled) = mpsc::sync_channel::<Nodes>(DECODED_BATCHES);
     thread::scope(|scope| {

@@ -17,6 +17,7 @@ use roo_proto::path;
 use roo_proto::stat::StatPersisted;
 
 use crate::acl_table::{AclId, OPEN_KEY};
+use crate::cost;
 use crate::rules::Rules;
 use crate::state::State;
 use crate::tree::{
@@ -96,9 +97,17 @@ fn malformed(offset: u64, what: impl Into<String>) -> LoadError {
 struct Input<'s> {
     source: &'s mut dyn Source,
     offset: u64,
+    /// The memory that the rest of the data may cost.
+    memory_bytes: u64,
 }
 
 impl Input<'_> {
+    fn reserve_memory(&mut self, bytes: u64) -> Result<(), LoadError> {
+        let error = || LoadError::Source(SourceError("not enough memory for the data".into()));
+        self.memory_bytes = self.memory_bytes.checked_sub(bytes).ok_or_else(error)?;
+        Ok(())
+    }
+
     fn peek(&mut self, min_len: usize) -> Result<&[u8], LoadError> {
         self.source.peek(min_len).map_err(LoadError::Source)
     }
@@ -371,6 +380,9 @@ impl<'s> Decoder<'s> {
                 break;
             }
         }
+        let (count, bytes) = (nodes.nodes.len(), nodes.paths.len() + nodes.data.len());
+        self.input
+            .reserve_memory(cost::of_nodes(count as u64, 0, bytes as u64))?;
         Ok(!nodes.nodes.is_empty())
     }
 }
@@ -442,7 +454,7 @@ impl Builder {
 }
 
 /// Loads what comes before the nodes. The caller must pass all nodes from the decoder to the
-/// builder.
+/// builder. Loading fails once the data costs more than `memory_bytes`.
 ///
 /// # Errors
 /// See [`LoadError`].
@@ -450,11 +462,17 @@ pub fn begin_loading(
     source: &mut dyn Source,
     rules: Rules,
     hash_seed: u64,
+    memory_bytes: u64,
 ) -> Result<(Decoder<'_>, Builder), LoadError> {
-    let mut input = Input { source, offset: 0 };
+    let mut input = Input {
+        source,
+        offset: 0,
+        memory_bytes,
+    };
     let mut state = State::empty(rules.clone(), hash_seed);
     for _ in 0..input.count()? {
         let (session, timeout_ms) = input.decode(12, |r| Ok((SessionId(r.i64()?), r.i32()?)))?;
+        input.reserve_memory(cost::SESSION_BYTES)?;
         state.sessions.insert(session, timeout_ms);
     }
     let mut acls = HashMap::from_iter([(OPEN_KEY, AclId::OPEN)]);
@@ -477,12 +495,14 @@ fn each_acl(input: &mut Input<'_>, mut each: impl FnMut(i64, Arc<[Acl]>)) -> Res
     for _ in 0..input.count()? {
         let bytes = input.peek(12)?;
         let entries = Reader::new(bytes.get(8..).unwrap_or_default()).i32();
+        let entries = usize::try_from(entries.unwrap_or(0)).unwrap_or(0);
         let mut end = 12;
-        for _ in 0..entries.unwrap_or(0).max(0) {
+        for _ in 0..entries {
             // Permissions, scheme and id.
             end = input.end_of_buffer(end + 4)?;
             end = input.end_of_buffer(end)?;
         }
+        input.reserve_memory(cost::of_acl_entries(entries, end - 12 * (entries + 1)))?;
         let (key, list) = input.decode(end, |r| Ok((r.i64()?, acl::decode_list(r)?)))?;
         // The open ACL's key is reserved, so a file can't redefine it.
         if key != OPEN_KEY {
@@ -498,7 +518,7 @@ fn each_acl(input: &mut Input<'_>, mut each: impl FnMut(i64, Arc<[Acl]>)) -> Res
 /// # Errors
 /// See [`LoadError`].
 pub fn load(source: &mut dyn Source, rules: Rules, hash_seed: u64) -> Result<State, LoadError> {
-    let (mut decoder, mut builder) = begin_loading(source, rules, hash_seed)?;
+    let (mut decoder, mut builder) = begin_loading(source, rules, hash_seed, u64::MAX)?;
     let mut nodes = Nodes::default();
     while decoder.next(&mut nodes)? {
         builder.add(&nodes)?;
@@ -526,7 +546,11 @@ pub fn scan_nodes(
     source: &mut dyn Source,
     each: &mut dyn FnMut(&SavedNode<'_>) -> bool,
 ) -> Result<(), LoadError> {
-    let mut input = Input { source, offset: 0 };
+    let mut input = Input {
+        source,
+        offset: 0,
+        memory_bytes: u64::MAX,
+    };
     for _ in 0..input.count()? {
         input.decode(12, |_| Ok(()))?;
     }

@@ -9,6 +9,7 @@ use roo_proto::txn::{CreateTxn, Txn, TxnHeader};
 
 use super::*;
 use crate::rules::Rules;
+use crate::testing;
 use crate::tree::ROOT;
 
 fn loaded(bytes: &[u8]) -> State {
@@ -334,4 +335,26 @@ fn a_slice_ends_with_the_node_that_makes_it_long_enough() {
     }
     assert!(slices.len() > 1, "{slices:?}");
     assert!(slices.iter().all(|bytes| *bytes < node_bytes), "{slices:?}");
+}
+
+#[test]
+fn sessions_and_acls_count_towards_the_memory_for_loading() {
+    let new = || State::new(Rules::default(), 1);
+    let (mut sessions, mut acls) = (new(), new());
+    for id in 1..=1000 {
+        testing::apply(&mut sessions, id, Txn::CreateSession { timeout_ms: 1 });
+    }
+    let mut node = testing::node("/a");
+    node.acl = (0..1000).map(|it| Acl::new(it, "ip", "::1")).collect();
+    testing::create(&mut acls, node, 0);
+    for mut state in [sessions, acls] {
+        let mut bytes = Vec::new();
+        let _ = state.begin_snapshot(&mut bytes);
+        while !state.snapshot_slice(usize::MAX, 1 << 20, &mut bytes) {}
+        let fits = |factor: u64| {
+            let memory_bytes = factor * bytes.len() as u64;
+            begin_loading(&mut &*bytes, Rules::default(), 1, memory_bytes).is_ok()
+        };
+        assert_eq!([2, 20].map(fits), [false, true]);
+    }
 }

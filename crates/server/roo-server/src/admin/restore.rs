@@ -57,16 +57,16 @@ impl Admin {
     /// If the snapshot is damaged or too large, or the disk fails.
     pub fn restore(&self, input: Box<dyn Read + Send>) -> Result<Zxid, RestoreError> {
         let name = Path::new("the uploaded snapshot");
-        // Nodes take about twice as much memory as bytes in a snapshot.
-        let max_bytes = self
+        let memory_bytes = self
             .shared
             .memory
-            .remaining_bytes(self.shared.state.read().tree.memory())
-            / 2;
+            .remaining_bytes(self.shared.state.read().tree.memory());
+        // Nodes take about twice as much memory as bytes in a snapshot.
+        let max_bytes = memory_bytes / 2;
         let max_record = self.config.max_record_bytes().max(RESTORED_RECORD_BYTES);
         let reader = SnapshotReader::from_stream(input, name, max_bytes, max_record);
         let settings = load_settings(&self.config);
-        let read = reader.and_then(|reader| read_state(reader, &settings));
+        let read = reader.and_then(|reader| read_state(reader, &settings, memory_bytes));
         let LoadedSnapshot { mut state, trailer } = read.map_err(to_restore_error)?;
         let restored = trailer.last_zxid.ok_or(RestoreError::NoZxid)?;
         state.repair_after_load();
