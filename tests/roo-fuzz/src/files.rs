@@ -139,8 +139,8 @@ fn replay(disk: SimDisk) {
 /// A loaded state must be the same after it has been written and loaded again.
 fn write_and_load_again(mut state: State) {
     let mut bytes = Vec::new();
-    state.begin_snapshot(&mut bytes);
-    while !state.snapshot_slice(16, usize::MAX, &mut bytes) {}
+    let id = state.begin_snapshot(&mut bytes).id;
+    while !state.snapshot_slice(id, 16, usize::MAX, &mut bytes) {}
     let mut source = &bytes[..];
     let mut again = match snapshot::load(&mut source, state.rules.clone(), 2) {
         Ok(again) => again,

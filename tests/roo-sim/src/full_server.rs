@@ -159,8 +159,8 @@ pub fn initial_state() -> Vec<u8> {
 
 fn snapshot_of(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    state.begin_snapshot(&mut out);
-    while !state.snapshot_slice(1000, usize::MAX, &mut out) {}
+    let id = state.begin_snapshot(&mut out).id;
+    while !state.snapshot_slice(id, 1000, usize::MAX, &mut out) {}
     out
 }
 

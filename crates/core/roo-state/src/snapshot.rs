@@ -4,7 +4,7 @@
 //! Java's snapshots also contain some of the changes made while they are written. RooKeeper's
 //! snapshots contain exactly the state at their start: before a node changes, its old record is
 //! written, and new nodes are left out. Writes don't wait for the snapshot, and only nodes that
-//! change are copied.
+//! change are copied. Several snapshots can run at once, each with its own copies.
 //!
 //! Nodes are written in the order of their slots in the tree's arena, but always after their
 //! ancestors.
@@ -27,9 +27,14 @@ pub use load::{
 /// The path that marks the end of the nodes.
 const END: &str = "/";
 
+/// Identifies a snapshot among those of one [`State`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotId(u64);
+
 /// Information about a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
+    pub id: SnapshotId,
     /// The zxid of the last transaction in the snapshot.
     pub zxid: Zxid,
     /// The tree's digest; `None` if digests are disabled.
@@ -40,6 +45,7 @@ pub struct SnapshotMeta {
 
 impl State {
     /// Starts a snapshot of the current state, and writes everything that comes before the nodes.
+    /// The caller must complete or abort it.
     pub fn begin_snapshot(&mut self, out: &mut Vec<u8>) -> SnapshotMeta {
         jute::put_count(out, self.sessions.len());
         for (session, timeout_ms) in &self.sessions {
@@ -52,8 +58,12 @@ impl State {
             jute::put_i64(out, key);
             acl::encode_list(out, list);
         }
-        self.tree.snapshot = Some(SnapshotCursor::new(self.tree.slots()));
+        let id = SnapshotId(self.tree.snapshots_begun);
+        self.tree.snapshots_begun += 1;
+        let cursor = SnapshotCursor::new(self.tree.slots());
+        self.tree.snapshots.insert(id.0, cursor);
         SnapshotMeta {
+            id,
             zxid: self.last_zxid(),
             digest: self.rules.digest.then(|| self.digest()),
             sessions: self.sessions.len(),
@@ -65,20 +75,21 @@ impl State {
     /// Returns true if the snapshot is complete.
     pub fn snapshot_slice(
         &mut self,
+        id: SnapshotId,
         max_nodes: usize,
         target_bytes: usize,
         out: &mut Vec<u8>,
     ) -> bool {
         if let Some(piece) = self
             .tree
-            .snapshot
-            .as_mut()
+            .snapshots
+            .get_mut(&id.0)
             .and_then(SnapshotCursor::take_piece)
         {
             out.extend_from_slice(&piece);
             return false;
         }
-        let Some(mut cursor) = self.tree.snapshot.take() else {
+        let Some(mut cursor) = self.tree.snapshots.remove(&id.0) else {
             return true;
         };
         for _ in 0..max_nodes {
@@ -95,13 +106,13 @@ impl State {
             jute::put_string(out, END);
             return true;
         }
-        self.tree.snapshot = Some(cursor);
+        self.tree.snapshots.insert(id.0, cursor);
         false
     }
 
-    /// Aborts the running snapshot.
-    pub fn abort_snapshot(&mut self) {
-        self.tree.snapshot = None;
+    /// Aborts a snapshot, unless it has ended.
+    pub fn abort_snapshot(&mut self, id: SnapshotId) {
+        self.tree.snapshots.remove(&id.0);
     }
 }
 

@@ -72,7 +72,9 @@ pub struct Tree {
     expirable: BTreeSet<NodeId>,
     /// For nodes with many children: the children in creation order, by the parent's slot.
     child_orders: BTreeMap<u32, order::Order>,
-    pub(crate) snapshot: Option<SnapshotCursor>,
+    /// The running snapshots, by id.
+    pub(crate) snapshots: BTreeMap<u64, SnapshotCursor>,
+    pub(crate) snapshots_begun: u64,
     /// How often a node was read, so that tests can count work.
     #[cfg(test)]
     pub(crate) visits: core::cell::Cell<u64>,
@@ -132,7 +134,8 @@ impl Tree {
             ephemeral_count: 0,
             expirable: BTreeSet::new(),
             child_orders: BTreeMap::new(),
-            snapshot: None,
+            snapshots: BTreeMap::new(),
+            snapshots_begun: 0,
             #[cfg(test)]
             visits: core::cell::Cell::new(0),
         }
@@ -500,7 +503,7 @@ impl Tree {
             parent_info.bytes_below += bytes;
         });
         self.add_to_order(parent, id);
-        if let Some(cursor) = &mut self.snapshot {
+        for cursor in self.snapshots.values_mut() {
             cursor.on_insert(id);
         }
         id
@@ -765,9 +768,12 @@ impl Tree {
     }
 
     fn before_change(&mut self, id: NodeId) {
-        if let Some(mut cursor) = self.snapshot.take() {
-            cursor.before_change(self, id);
-            self.snapshot = Some(cursor);
+        if !self.snapshots.is_empty() {
+            let mut cursors = core::mem::take(&mut self.snapshots);
+            for cursor in cursors.values_mut() {
+                cursor.before_change(self, id);
+            }
+            self.snapshots = cursors;
         }
     }
 }

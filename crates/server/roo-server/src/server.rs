@@ -69,6 +69,7 @@ use crate::storage::host::ServerHost;
 use crate::storage::purge::Purge;
 use crate::storage::scrub_thread::ScrubThread;
 use crate::storage::snapshot_requests::SnapshotRequester;
+use crate::storage::snapshot_sender::SnapshotSender;
 use crate::storage::snapshot_thread::{SnapshotInput, SnapshotThread};
 use crate::storage::storage_thread::Storage;
 pub use data::{CheckedData, check_data, purge_data};
@@ -82,7 +83,7 @@ const FOUR_LETTER_QUEUE: usize = 256;
 /// The capacity of the queue of admin requests. Each connection has at most one in it.
 const ADMIN_QUEUE: usize = 32;
 
-/// Snapshots that may wait to be written or sent.
+/// Snapshots that may wait to be written.
 const SNAPSHOT_QUEUE: usize = 32;
 
 /// More threads mostly wake up for less work each.
@@ -379,9 +380,8 @@ impl RunningServer {
         drop(self.housekeeping);
         drop(self.key_exchange);
         drop(self.backup);
-        // This waits at most for the snapshot that is being written: without links, queued
-        // transfers fail at once, and the thread skips operators' requests. If sending fails, the
-        // thread has already ended.
+        // This waits at most for the snapshot that is being written: the thread skips operators'
+        // requests. If sending fails, the thread has already ended.
         let _ = self.snapshots.send(SnapshotInput::Stop);
         for thread in self.threads {
             join(thread);
@@ -458,7 +458,7 @@ impl Starter {
         );
         let admin = Arc::new(admin);
         let (snapshots, snapshot_inbox) = mpsc::sync_channel(SNAPSHOT_QUEUE);
-        let snapshot_thread = self.snapshot_thread(snapshot_inbox, links.clone());
+        let snapshot_thread = self.snapshot_thread(snapshot_inbox);
         let write_snapshot = || snapshot_thread.write(|_| ControlFlow::Continue(()));
         self.node.create_database(|| write_snapshot().map(drop))?;
         self.warn_of_settings();
@@ -567,15 +567,10 @@ impl Starter {
             .collect::<io::Result<_>>()?)
     }
 
-    fn snapshot_thread(
-        &self,
-        inbox: Receiver<SnapshotInput>,
-        links: Option<Arc<PeerLinks>>,
-    ) -> SnapshotThread {
+    fn snapshot_thread(&self, inbox: Receiver<SnapshotInput>) -> SnapshotThread {
         SnapshotThread {
             shared: self.shared.storage_context(),
             inbox,
-            links,
             purge: Purge::of(&self.config),
             is_disk_full: !self.node.has_disk_space,
         }
@@ -675,6 +670,9 @@ impl Starter {
             replica,
             storage: Arc::clone(storage),
             snapshots: snapshots.clone(),
+            snapshot_sender: peers.as_ref().map(|peers| {
+                SnapshotSender::new(self.shared.storage_context(), Arc::clone(&peers.links))
+            }),
             peers,
             history,
             keeps_log: self.node.config.keeps_log(),

@@ -4,6 +4,7 @@
 //! - [`loading`][]: loads the state
 //! - `storage_thread`: writes the log, and `filler_thread` prepares its next file
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
+//! - `snapshot_sender`: sends snapshots to learners; both read them through `snapshot_slices`
 //! - `change_thread`: keeps past changes on disk, for clients that have missed them
 //! - `host`: connects the storage worker of `roo-node` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
@@ -21,6 +22,8 @@ pub(crate) mod purge;
 
 pub(crate) mod scrub_thread;
 pub mod snapshot_requests;
+pub(crate) mod snapshot_sender;
+mod snapshot_slices;
 pub(crate) mod snapshot_thread;
 pub(crate) mod storage_thread;
 

@@ -246,13 +246,13 @@ pub fn write_snapshot(
     let zxid = state.last_zxid();
     let mut file = SnapshotWriter::create(Arc::clone(disk), dir, zxid, compression)?;
     let mut part = Vec::new();
-    let digest = state.begin_snapshot(&mut part).digest;
-    while !state.snapshot_slice(usize::MAX, WRITE_BYTES, &mut part) {
+    let meta = state.begin_snapshot(&mut part);
+    while !state.snapshot_slice(meta.id, usize::MAX, WRITE_BYTES, &mut part) {
         file.write(&part)?;
         part.clear();
     }
     file.write(&part)?;
-    file.finish(trailer(zxid, digest, true))
+    file.finish(trailer(zxid, meta.digest, true))
 }
 
 /// What follows the state in a snapshot file.

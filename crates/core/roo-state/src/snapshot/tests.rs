@@ -106,14 +106,38 @@ proptest! {
         let meta = state.begin_snapshot(&mut bytes);
         prop_assert_eq!(meta.digest, Some(state.digest()));
         let mut during = during.into_iter();
-        while !state.snapshot_slice(slice, enough, &mut bytes) {
+        while !state.snapshot_slice(meta.id, slice, enough, &mut bytes) {
             for (op, a, b) in during.by_ref().take(3) {
                 zxid += 1;
                 mutate(&mut state, zxid, op, a, b);
             }
         }
-        prop_assert!(state.tree.snapshot.is_none());
+        prop_assert!(state.tree.snapshots.is_empty());
         prop_assert_eq!(facts(&loaded(&bytes)), expected);
+    }
+
+    #[test]
+    fn overlapping_snapshots_each_contain_the_state_at_their_start(
+        steps in prop::collection::vec((any::<(u8, u8, u8)>(), 0usize..12), 0..120),
+    ) {
+        let mut state = State::new(Rules::default(), 5);
+        let mut snapshots = Vec::new();
+        for (zxid, ((op, a, b), turn)) in (1..).zip(steps) {
+            mutate(&mut state, zxid, op, a, b);
+            if turn == 0 {
+                let mut bytes = Vec::new();
+                snapshots.push((facts(&state), state.begin_snapshot(&mut bytes).id, bytes));
+            } else if turn == 1 {
+                let id = state.begin_snapshot(&mut Vec::new()).id;
+                state.abort_snapshot(id);
+            } else if let Some((_, id, bytes)) = snapshots.get_mut(turn - 2) {
+                state.snapshot_slice(*id, 2, usize::MAX, bytes);
+            }
+        }
+        for (expected, id, mut bytes) in snapshots {
+            while !state.snapshot_slice(id, 2, usize::MAX, &mut bytes) {}
+            prop_assert_eq!(facts(&loaded(&bytes)), expected);
+        }
     }
 
     #[test]
@@ -132,13 +156,13 @@ fn slices_stay_small_if_a_session_ends_below_a_long_name() {
         create(&mut state, node(&format!("{top}/{child}")), 7);
     }
     let (expected, mut bytes) = (facts(&state), Vec::new());
-    state.begin_snapshot(&mut bytes);
+    let id = state.begin_snapshot(&mut bytes).id;
     apply(&mut state, 7, Txn::CloseSession { paths: None });
     apply(&mut state, 7, Txn::Delete { path: top });
     create(&mut state, node("/reuses-a-slot"), 0);
     let (mut slice, mut is_complete) = (Vec::new(), false);
     while !is_complete {
-        is_complete = state.snapshot_slice(1000, 5_000, &mut slice);
+        is_complete = state.snapshot_slice(id, 1000, 5_000, &mut slice);
         assert!(slice.len() < 20_000, "{}", slice.len());
         bytes.append(&mut slice);
     }
@@ -307,14 +331,14 @@ fn aborted_snapshots_leave_nothing_behind() {
     let mut state = State::new(Rules::default(), 5);
     mutate(&mut state, 1, 0, 0, 2);
     let mut bytes = Vec::new();
-    state.begin_snapshot(&mut bytes);
-    assert!(!state.snapshot_slice(1, usize::MAX, &mut bytes));
+    let id = state.begin_snapshot(&mut bytes).id;
+    assert!(!state.snapshot_slice(id, 1, usize::MAX, &mut bytes));
     mutate(&mut state, 2, 3, 0, 2);
-    state.abort_snapshot();
-    assert!(state.tree.snapshot.is_none());
+    state.abort_snapshot(id);
+    assert!(state.tree.snapshots.is_empty());
     let mut bytes = Vec::new();
-    state.begin_snapshot(&mut bytes);
-    while !state.snapshot_slice(2, usize::MAX, &mut bytes) {}
+    let id = state.begin_snapshot(&mut bytes).id;
+    while !state.snapshot_slice(id, 2, usize::MAX, &mut bytes) {}
     assert_eq!(facts(&loaded(&bytes)), facts(&state));
 }
 
@@ -322,12 +346,12 @@ fn aborted_snapshots_leave_nothing_behind() {
 fn a_slice_ends_with_the_node_that_makes_it_long_enough() {
     let mut state = State::new(Rules::default(), 5);
     mutate(&mut state, 1, 0, 0, 2);
-    state.begin_snapshot(&mut Vec::new());
+    let id = state.begin_snapshot(&mut Vec::new()).id;
     let node_bytes = 200;
     let mut slices = Vec::new();
     loop {
         let mut bytes = Vec::new();
-        let done = state.snapshot_slice(usize::MAX, 1, &mut bytes);
+        let done = state.snapshot_slice(id, usize::MAX, 1, &mut bytes);
         slices.push(bytes.len());
         if done {
             break;
@@ -349,8 +373,8 @@ fn sessions_and_acls_count_towards_the_memory_for_loading() {
     testing::create(&mut acls, node, 0);
     for mut state in [sessions, acls] {
         let mut bytes = Vec::new();
-        let _ = state.begin_snapshot(&mut bytes);
-        while !state.snapshot_slice(usize::MAX, 1 << 20, &mut bytes) {}
+        let id = state.begin_snapshot(&mut bytes).id;
+        while !state.snapshot_slice(id, usize::MAX, 1 << 20, &mut bytes) {}
         let fits = |factor: u64| {
             let memory_bytes = factor * bytes.len() as u64;
             begin_loading(&mut &*bytes, Rules::default(), 1, memory_bytes).is_ok()

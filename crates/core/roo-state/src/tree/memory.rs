@@ -32,11 +32,12 @@ impl Tree {
                 .saturating_sub(cost::spare_allowance(limit))
     }
 
-    /// The bytes of old records that wait for a running snapshot.
+    /// The bytes of old records that wait for running snapshots.
     pub(crate) fn snapshot_backlog(&self) -> u64 {
-        self.snapshot
-            .as_ref()
-            .map_or(0, SnapshotCursor::backlog_bytes)
+        self.snapshots
+            .values()
+            .map(SnapshotCursor::backlog_bytes)
+            .sum()
     }
 
     /// The cost of the nodes below a node in bytes, as if none of them shared its ACL.

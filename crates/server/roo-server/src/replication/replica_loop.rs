@@ -35,7 +35,8 @@ use crate::replication::replica_metrics::ReplicaMetrics;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::storage::host::SnapshotSlices;
-use crate::storage::snapshot_thread::{SnapshotInput, reject_learner};
+use crate::storage::snapshot_sender::SnapshotSender;
+use crate::storage::snapshot_thread::SnapshotInput;
 use crate::storage::storage_thread::{Storage, StorageInput};
 
 pub(crate) struct ReplicaLoop {
@@ -45,6 +46,8 @@ pub(crate) struct ReplicaLoop {
     pub storage: Arc<Storage>,
     /// The queue of the snapshot thread.
     pub snapshots: SyncSender<SnapshotInput>,
+    /// `None` without an ensemble.
+    pub snapshot_sender: Option<SnapshotSender>,
     /// The other servers; `None` without an ensemble.
     pub peers: Option<Peers>,
     /// The queue of the thread that reads the log for learners.
@@ -68,6 +71,8 @@ struct PendingEffects {
     /// Work for the snapshot thread. It waits until committed transactions are applied, because the
     /// snapshots must include them.
     after_commit: Vec<SnapshotInput>,
+    /// The links of learners that need a snapshot. They wait for the same reason.
+    snapshot_links: Vec<LinkId>,
 }
 
 impl PendingEffects {
@@ -213,6 +218,11 @@ impl ReplicaLoop {
         self.report_mismatch();
         for input in pending.after_commit.drain(..) {
             self.queue_snapshot(input);
+        }
+        if let Some(sender) = &mut self.snapshot_sender {
+            for link in pending.snapshot_links.drain(..) {
+                sender.start(link);
+            }
         }
         progress
     }
@@ -372,9 +382,7 @@ impl ReplicaLoop {
                     let install = StorageInput::Install { link, zxid, source };
                     pending.outbox.jobs.push(install);
                 }
-                Effect::SendSnapshot { link } => {
-                    pending.after_commit.push(SnapshotInput::Send { link });
-                }
+                Effect::SendSnapshot { link } => pending.snapshot_links.push(link),
                 Effect::ReadHistory(job) => {
                     if let Some(history) = &self.history {
                         // Sending can't fail: the history thread outlives this one.
@@ -498,12 +506,6 @@ impl ReplicaLoop {
         };
         match refused {
             SnapshotInput::Take => self.skip_snapshot(),
-            SnapshotInput::Send { link } => {
-                self.metrics.warn_of_full_snapshot_queue(link);
-                if let Some(peers) = &self.peers {
-                    reject_learner(&self.shared.storage_context(), &peers.links, link);
-                }
-            }
             // `Due` only speeds up the snapshot thread, which already runs at full speed when its
             // queue is full. This loop never sends the other two.
             SnapshotInput::Due | SnapshotInput::TakeFor(_) | SnapshotInput::Stop => {}

@@ -229,13 +229,6 @@ impl ReplicaMetrics {
         }
     }
 
-    pub(super) fn warn_of_full_snapshot_queue(&self, link: LinkId) {
-        tracing::warn!(
-            "{} has to wait for a snapshot: too many are being sent; it will retry",
-            self.peer_name(link)
-        );
-    }
-
     /// The name of the server at the other end of a link, for log messages.
     fn peer_name(&self, link: LinkId) -> String {
         self.ensemble.peers.lock().peer_name(link)

@@ -13,17 +13,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use crc32fast::Hasher;
-use parking_lot::RwLockWriteGuard;
 use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_history::snapshot::trailer;
 use roo_node::cleanup::make_room;
-use roo_peer::{LinkGone, PeerLinks};
 use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
-use roo_replica::peer_message::{PeerMessage, SnapshotPart};
 use roo_state::snapshot::SnapshotMeta;
 use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
@@ -32,17 +27,13 @@ use roo_store::log::writer::sync_logs;
 use roo_store::snapshot_file::SnapshotWriter;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::in_ms;
-use roo_zab::effect::CloseReason;
-use roo_zab::message::LinkId;
 use tokio::sync::oneshot;
 
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::disk_space;
 use crate::storage::purge::{Purge, logs_of_history};
-
-/// Nodes written to a snapshot before others may use the state.
-const SNAPSHOT_SLICE_NODES: usize = 256;
+use crate::storage::snapshot_slices::{Slices, StateReplaced};
 
 /// Bytes of a snapshot written to its file between two pauses.
 const SNAPSHOT_WRITE_BYTES: usize = 64 * 1024;
@@ -52,15 +43,11 @@ const SNAPSHOT_WRITE_BYTES: usize = 64 * 1024;
 /// snapshot, to a third when it's twice as large, and so on.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
 
-/// Bytes of a snapshot sent to a learner in one message.
-const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
-
 /// How often a server with a full disk checks the free space.
 const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// If a snapshot waits this long for the log to become durable, the log counts as stalled. The
-/// thread then sends snapshots to learners while it waits, and rejects operators' requests so that
-/// they can try another server.
+/// thread then rejects operators' requests so that they can try another server.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Work for the snapshot thread.
@@ -71,8 +58,6 @@ pub(crate) enum SnapshotInput {
     /// Write a snapshot for an operator, and return the file. If it can't be written or the server
     /// is stopping, the channel is closed.
     TakeFor(oneshot::Sender<SnapshotFile>),
-    /// Send a snapshot to a learner.
-    Send { link: LinkId },
     /// The next snapshot is due. Hurry with the current one, because the log keeps growing.
     Due,
     /// The server is stopping.
@@ -82,8 +67,6 @@ pub(crate) enum SnapshotInput {
 pub(crate) struct SnapshotThread {
     pub shared: Arc<StorageContext>,
     pub inbox: Receiver<SnapshotInput>,
-    /// Links to the learners; `None` for a standalone server.
-    pub links: Option<Arc<PeerLinks>>,
     /// How to remove old files; `None` keeps them.
     pub purge: Option<Purge>,
     /// The disk was full when the server started, so it restarts as soon as there is room.
@@ -116,7 +99,6 @@ impl SnapshotThread {
                 Ok(SnapshotInput::TakeFor(operator)) if self.is_wanted(&operator) => {
                     waiting = self.take_snapshot(Some(operator));
                 }
-                Ok(SnapshotInput::Send { link }) => self.send_snapshot(link),
                 Ok(SnapshotInput::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(SnapshotInput::TakeFor(_) | SnapshotInput::Due)
                 | Err(RecvTimeoutError::Timeout) => {}
@@ -148,8 +130,8 @@ impl SnapshotThread {
         make_room(disk.as_ref(), dir, clock.wall());
     }
 
-    /// Whether a requested snapshot is still needed. Writing abandoned ones would delay learners
-    /// and the server's shutdown.
+    /// Whether a requested snapshot is still needed. Writing abandoned ones would delay the
+    /// server's shutdown.
     fn is_wanted(&self, operator: &oneshot::Sender<SnapshotFile>) -> bool {
         !operator.is_closed() && !self.is_stopping()
     }
@@ -201,9 +183,7 @@ impl SnapshotThread {
                     if !is_scheduled {
                         return ControlFlow::Break(());
                     }
-                    if let Some(link) = pace.next_learner(&self.inbox) {
-                        self.send_snapshot(link);
-                    }
+                    pace.reject_operators(&self.inbox);
                 }
             }
             ControlFlow::Continue(())
@@ -237,7 +217,6 @@ impl SnapshotThread {
             tracing::info!(%error, "stopped writing a snapshot: the leader's data replaces it");
             return;
         }
-        self.shared.state.write().abort_snapshot();
         Counters::inc(&self.shared.stats.counters.snapshot_error_count);
         tracing::error!(%error, "cannot write a snapshot; the log still holds everything");
         if error.is_full() {
@@ -320,7 +299,7 @@ impl SnapshotThread {
             ..
         } = &*self.shared;
         let generation = publisher.generation();
-        let mut slices = self.begin(SNAPSHOT_WRITE_BYTES);
+        let mut slices = Slices::begin(&self.shared, SNAPSHOT_WRITE_BYTES);
         let SnapshotMeta { zxid, digest, .. } = slices.meta;
         let compression = config.snapshot_compression;
         let mut file = SnapshotWriter::create(Arc::clone(disk), &dir.snapshots, zxid, compression)?;
@@ -351,60 +330,6 @@ impl SnapshotThread {
         });
         published.transpose()
     }
-
-    /// Sends the current state to a learner, slice by slice. No more of it is in memory than fits
-    /// into the link's queue.
-    fn send_snapshot(&self, link: LinkId) {
-        let Some(links) = &self.links else {
-            return;
-        };
-        let began = Instant::now();
-        let mut slices = self.begin(SNAPSHOT_PART_BYTES);
-        let zxid = slices.meta.zxid;
-        let learner = self.shared.ensemble.peers.lock().peer_name(link);
-        match stream(links.as_ref(), link, &mut slices) {
-            Ok(bytes) => {
-                Counters::inc(&self.shared.stats.counters.snap_count);
-                let ms = began.elapsed().as_millis();
-                tracing::info!(%zxid, bytes, ms, "snapshot sent to {learner}");
-                let event = roo_zab::Event::SnapshotSent { link, zxid };
-                self.shared.inbox.push(Input::Event(Event::Zab(event)));
-            }
-            Err(SendError) => {
-                tracing::warn!(%zxid, "{learner} disconnected while it received a snapshot");
-                reject_learner(&self.shared, links, link);
-                slices.abort();
-            }
-        }
-    }
-
-    fn begin(&self, part_bytes: usize) -> Slices<'_> {
-        let mut bytes = Vec::new();
-        let mut state = self.shared.state.write();
-        state.seal_changes();
-        self.shared.segments.wake();
-        let meta = state.begin_snapshot(&mut bytes);
-        let generation = self.shared.state.generation();
-        drop(state);
-        Slices {
-            shared: &self.shared,
-            meta,
-            generation,
-            part_bytes,
-            bytes,
-            has_first_part: true,
-            done: false,
-        }
-    }
-}
-
-/// Closes the link of a learner that doesn't get its snapshot. The learner connects again.
-pub(crate) fn reject_learner(shared: &StorageContext, links: &PeerLinks, link: LinkId) {
-    links.close(link, CloseReason::RoleChanged);
-    // The transport doesn't report links that this server closes itself.
-    shared.ensemble.peers.lock().remove_link(link);
-    let event = roo_zab::Event::LinkClosed { link };
-    shared.inbox.push(Input::Event(Event::Zab(event)));
 }
 
 /// Why the writing of a snapshot pauses.
@@ -412,8 +337,8 @@ pub(crate) fn reject_learner(shared: &StorageContext, links: &PeerLinks, link: L
 pub(crate) enum Pause {
     /// A part has been written.
     AfterPart,
-    /// All parts have been written, but the log isn't durable up to the snapshot yet. Another
-    /// snapshot may begin meanwhile. Only in this pause can the callback abort the snapshot.
+    /// All parts have been written, but the log isn't durable up to the snapshot yet. Only in
+    /// this pause can the callback abort the snapshot.
     ForLog { waited: Duration },
 }
 
@@ -447,13 +372,11 @@ impl WriteRate {
         }
     }
 
-    /// Takes inputs until it finds a learner that needs a snapshot. Operators' requests are
-    /// rejected, and `Take` and `Stop` are kept for later.
-    fn next_learner(&mut self, inbox: &Receiver<SnapshotInput>) -> Option<LinkId> {
+    /// Empties the inbox. Operators' requests are rejected, and `Take` and `Stop` are kept for later.
+    fn reject_operators(&mut self, inbox: &Receiver<SnapshotInput>) {
         let first = std::mem::replace(self, Self::FullSpeed(None)).into_next_input();
         for input in first.into_iter().chain(inbox.try_iter()) {
             match input {
-                SnapshotInput::Send { link } => return Some(link),
                 SnapshotInput::Due | SnapshotInput::TakeFor(_) => {}
                 // One more snapshot satisfies all `Take` requests that arrive meanwhile.
                 SnapshotInput::Take => *self = Self::FullSpeed(Some(input)),
@@ -463,7 +386,6 @@ impl WriteRate {
                 }
             }
         }
-        None
     }
 
     fn into_next_input(self) -> Option<SnapshotInput> {
@@ -474,143 +396,25 @@ impl WriteRate {
     }
 }
 
-/// A snapshot in progress, for a file or a learner.
-struct Slices<'a> {
-    shared: &'a StorageContext,
-    meta: SnapshotMeta,
-    generation: u64,
-    /// Minimum size of each part except the last.
-    part_bytes: usize,
-    bytes: Vec<u8>,
-    /// `bytes` holds the first part, which hasn't been returned yet.
-    has_first_part: bool,
-    done: bool,
-}
-
-/// The state was replaced during the snapshot.
-struct StateReplaced;
-
-impl Slices<'_> {
-    /// The next part; `None` after the last one.
-    fn next(&mut self) -> Result<Option<&[u8]>, StateReplaced> {
-        if std::mem::take(&mut self.has_first_part) {
-            return Ok(Some(&self.bytes));
-        }
-        if self.done {
-            return Ok(None);
-        }
-        self.bytes.clear();
-        while !self.done && self.bytes.len() < self.part_bytes {
-            let mut state = self.shared.state.write_any_time();
-            if self.shared.state.generation() != self.generation {
-                return Err(StateReplaced);
-            }
-            self.done =
-                state.snapshot_slice(SNAPSHOT_SLICE_NODES, self.part_bytes, &mut self.bytes);
-            // Lets a waiting thread go first. Otherwise the next iteration would take the lock
-            // before that thread wakes up.
-            RwLockWriteGuard::unlock_fair(state);
-        }
-        Ok(Some(&self.bytes))
-    }
-
-    fn abort(self) {
-        let mut state = self.shared.state.write();
-        if self.shared.state.generation() == self.generation {
-            state.abort_snapshot();
-        }
-    }
-}
-
-/// The learner has disconnected, or the state was replaced.
-struct SendError;
-
-impl From<LinkGone> for SendError {
-    fn from(_: LinkGone) -> Self {
-        Self
-    }
-}
-
-impl From<StateReplaced> for SendError {
-    fn from(_: StateReplaced) -> Self {
-        Self
-    }
-}
-
-/// Sends a whole snapshot and returns its size in bytes.
-fn stream(links: &PeerLinks, link: LinkId, slices: &mut Slices<'_>) -> Result<u64, SendError> {
-    let SnapshotMeta { zxid, digest, .. } = slices.meta;
-    links.send_bulk(link, PeerMessage::Zab(roo_zab::Message::Snap { zxid }))?;
-    let mut checksum = Hasher::new();
-    let mut length = 0;
-    while let Some(bytes) = slices.next()? {
-        checksum.update(bytes);
-        length += bytes.len() as u64;
-        for part in bytes.chunks(SNAPSHOT_PART_BYTES) {
-            let bytes = Bytes::copy_from_slice(part);
-            let slice = SnapshotPart::Slice(bytes);
-            links.send_bulk(link, PeerMessage::Snapshot(slice))?;
-        }
-    }
-    let crc32 = checksum.finalize();
-    let end = SnapshotPart::End {
-        length,
-        crc32,
-        digest,
-    };
-    links.send_bulk(link, PeerMessage::Snapshot(end))?;
-    Ok(length)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
 
-    use roo_peer::{Joiners, Parameters};
-    use roo_proto::ensemble::Ensemble;
-    use roo_proto::ids::ServerId;
     use roo_proto::recovery::{Cause, Position, Recovering};
     use roo_store::file_name::list_snapshots;
     use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;
     use crate::admin::Admin;
-    use crate::replication::peer_inbox::PeerInbox;
     use crate::server::RunningServer;
 
-    fn thread(
-        admin: &Admin,
-        inbox: Receiver<SnapshotInput>,
-        links: Option<Arc<PeerLinks>>,
-    ) -> SnapshotThread {
+    fn thread(admin: &Admin, inbox: Receiver<SnapshotInput>) -> SnapshotThread {
         SnapshotThread {
             shared: admin.shared.storage_context(),
             inbox,
-            links,
             purge: None,
             is_disk_full: false,
         }
-    }
-
-    #[test]
-    fn a_learner_that_disconnects_before_its_snapshot_leaves_nothing_behind() {
-        let dir = tempfile::tempdir().unwrap();
-        let server = RunningServer::for_test(dir.path());
-        let admin = server.admin();
-        let parameters = Parameters {
-            joiners: Joiners::Admitted,
-            ..Parameters::with_defaults(ServerId(1))
-        };
-        let events = Arc::new(PeerInbox::new(Arc::clone(&admin.shared)));
-        let links = PeerLinks::start(parameters, &Ensemble::default(), None, events).unwrap();
-        let peers = &admin.shared.ensemble.peers;
-        // The link has already ended.
-        let link = LinkId(7);
-        peers.lock().add_link(link, ServerId(2));
-        let (_inputs, inbox) = mpsc::sync_channel(1);
-        thread(admin, inbox, Some(Arc::new(links))).send_snapshot(link);
-        assert_eq!(peers.lock().peer_name(link), "another server");
-        server.stop();
     }
 
     #[test]
@@ -628,7 +432,7 @@ mod tests {
             inputs.send(SnapshotInput::TakeFor(abandoned)).unwrap();
             inputs.send(SnapshotInput::TakeFor(order)).unwrap();
             inputs.send(SnapshotInput::Stop).unwrap();
-            thread(admin, inbox, None).run();
+            thread(admin, inbox).run();
             file.try_recv().is_ok()
         };
         let before = written();
@@ -654,7 +458,7 @@ mod tests {
         };
         let mut has_waited = false;
         let (_inputs, inbox) = mpsc::sync_channel(1);
-        let written = thread(server.admin(), inbox, None).write(|pause| {
+        let written = thread(server.admin(), inbox).write(|pause| {
             assert!(!exists());
             if pause != Pause::AfterPart {
                 has_waited = true;
@@ -698,7 +502,7 @@ mod tests {
         server.admin().shared.state.write().set_last_zxid(Zxid(7));
         let (_inputs, inbox) = mpsc::sync_channel(1);
         let (order, mut file) = oneshot::channel();
-        thread(server.admin(), inbox, None).take_snapshot(Some(order));
+        thread(server.admin(), inbox).take_snapshot(Some(order));
         assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
         server.stop();
     }
@@ -715,24 +519,21 @@ mod tests {
             });
             let (_inputs, inbox) = mpsc::sync_channel(1);
             let (order, mut file) = oneshot::channel();
-            thread(server.admin(), inbox, None).take_snapshot(Some(order));
+            thread(server.admin(), inbox).take_snapshot(Some(order));
             assert_eq!(file.try_recv().is_ok(), is_written, "{cause:?}");
         }
         server.stop();
     }
 
     #[test]
-    fn no_work_keeps_learners_waiting_for_a_stalled_log() {
+    fn no_work_keeps_operators_waiting_for_a_stalled_log() {
         let (inputs, inbox) = mpsc::sync_channel(5);
-        let link = LinkId(7);
         let (order, mut file) = oneshot::channel();
         inputs.send(SnapshotInput::Due).unwrap();
-        inputs.send(SnapshotInput::TakeFor(order)).unwrap();
         inputs.send(SnapshotInput::Take).unwrap();
-        inputs.send(SnapshotInput::Send { link }).unwrap();
+        inputs.send(SnapshotInput::TakeFor(order)).unwrap();
         let mut pace = WriteRate::SLOWEST;
-        let served = [(); 2].map(|()| pace.next_learner(&inbox));
-        assert_eq!(served, [Some(link), None]);
+        pace.reject_operators(&inbox);
         assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
         assert!(matches!(pace.into_next_input(), Some(SnapshotInput::Take)));
     }
@@ -755,16 +556,12 @@ mod tests {
     fn a_snapshot_speeds_up_while_other_work_waits_for_it() {
         let (inputs, inbox) = mpsc::sync_channel(2);
         let mut pace = WriteRate::SLOWEST;
-        let link = LinkId(7);
-        inputs.send(SnapshotInput::Send { link }).unwrap();
+        inputs.send(SnapshotInput::Take).unwrap();
         inputs.send(SnapshotInput::Stop).unwrap();
         pace.pause(&inbox, || 0);
         pace.pause(&inbox, || 0);
         let waiting = pace.into_next_input();
-        assert!(matches!(
-            waiting,
-            Some(SnapshotInput::Send { link: LinkId(7) })
-        ));
+        assert!(matches!(waiting, Some(SnapshotInput::Take)));
         assert!(matches!(inbox.try_recv(), Ok(SnapshotInput::Stop)));
     }
 

@@ -89,8 +89,8 @@ fn write_wrong_snapshot(data_dir: &Path, digest_fits: bool) {
         state.apply(&header, txn, &mut Vec::new());
     }
     let mut body = Vec::new();
-    state.begin_snapshot(&mut body);
-    while !state.snapshot_slice(usize::MAX, usize::MAX, &mut body) {}
+    let id = state.begin_snapshot(&mut body).id;
+    while !state.snapshot_slice(id, usize::MAX, usize::MAX, &mut body) {}
     falsify(&mut body);
     let wrong = snapshot::load(&mut &body[..], Rules::default(), 1).unwrap();
     let (zxid, dir) = (state.last_zxid(), data_dir.join("version-2"));

@@ -100,10 +100,10 @@ fn a_snapshot_keeps_the_name_and_data_of_a_deleted_node_once() {
         version: -1,
     });
     fixture.settle();
-    fixture.state.begin_snapshot(&mut Vec::new());
+    let id = fixture.state.begin_snapshot(&mut Vec::new()).id;
     fixture.ask(&delete(&path, -1));
     fixture.settle();
     assert_eq!(fixture.state.tree.snapshot_backlog() / 1000, 40);
-    fixture.state.snapshot_slice(1, 1, &mut Vec::new());
+    fixture.state.snapshot_slice(id, 1, 1, &mut Vec::new());
     assert_eq!(fixture.state.tree.snapshot_backlog(), 0);
 }
