@@ -8,11 +8,12 @@ use anyhow::{Context, Result};
 use roo_testkit::process::run_logged;
 use roo_testkit::random::Random;
 use roo_testkit::servers::{output_of, pause};
+use roo_testkit::wait::wait_until;
 
 use super::Goal::{Elections, NoErrors, NoExpiry, PauseMs, SurvivorsUnaffected};
 use super::Scenario;
 use super::clients::write_megabytes;
-use super::operator::{ALL, wipe_all};
+use super::operator::{ALL, serves_within, wipe_all};
 use crate::leader_changes::transfer_command;
 use crate::network::CLIENTS;
 use crate::outages::load::SHORTEST_TIMEOUT_MS;
@@ -202,6 +203,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..FAILOVER
     },
     Scenario {
+        name: "two-snapshots",
+        description: "the quorum needs a snapshot while a slow server receives another",
+        script: two_snapshots,
+        goals: &[PauseMs(1000), Elections(0), NoExpiry],
+        servers: 5,
+        ..FAILOVER
+    },
+    Scenario {
         name: "catch-up-sync-1s",
         description: "the quorum needs a server that must start and catch up, and syncs take 1 s",
         script: catch_up_with_slow_syncs,
@@ -376,6 +385,26 @@ fn slow_snapshot(trial: &mut Trial) -> Result<()> {
     trial.cluster.network.throttle(&[leader], &[LAST])?;
     trial.cluster.member_mut(trial.victims[0]).kill()?;
     trial.cluster.start(LAST)
+}
+
+fn two_snapshots(trial: &mut Trial) -> Result<()> {
+    let (slow, fast) = (LAST, 4);
+    trial.session(fast)?.close()?;
+    trial.cluster.member_mut(fast).kill()?;
+    trial.cluster.await_leader()?;
+    leave_last_behind(trial, 40_000)?;
+    let leader = trial.begin()?;
+    let follower = trial.cluster.others(leader)[0];
+    trial.victims = vec![follower, slow, fast];
+    trial.cluster.network.throttle(&[leader], &[slow])?;
+    trial.cluster.start(slow)?;
+    wait_until("the slow snapshot has begun", || {
+        Ok(trial.cluster.network.throttled_packets(slow)? > 200)
+    })?;
+    trial.cluster.start(fast)?;
+    let has_joined = serves_within(trial, fast, Duration::from_secs(10));
+    trial.require(has_joined, "the second server doesn't join within 10 s");
+    trial.cluster.member_mut(follower).kill()
 }
 
 fn disk_hangs(trial: &mut Trial, max_growth_mb: u64) -> Result<()> {
