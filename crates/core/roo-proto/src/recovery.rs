@@ -173,6 +173,9 @@ pub struct ClusterId {
     /// cluster from all others even before it's final, unlike an id that was assigned to existing
     /// data.
     pub is_original: bool,
+    /// In a clone, which has its original's id: the [fingerprint](crate::ensemble::fingerprint) of the
+    /// original's backup location. No server that adopts this id may write there.
+    pub original_backup: Option<u64>,
 }
 
 impl ClusterId {

@@ -9,7 +9,7 @@
 //!
 //! ADR 0053 has the reasons.
 
-use roo_proto::ensemble::{Endpoints, Ensemble};
+use roo_proto::ensemble::{Endpoints, Ensemble, fingerprint};
 use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
@@ -67,7 +67,9 @@ fn forget_original(plan: &mut StartPlan) {
     );
     let cluster = &mut plan.meta.cluster;
     cluster.ensembles = RememberedEnsembles::default();
-    cluster.original_backup = cluster.backup.take().or(cluster.original_backup.take());
+    if let Some(location) = cluster.backup.take() {
+        cluster.id.original_backup = Some(fingerprint(&location));
+    }
     plan.forgets_dynamic_config = true;
 }
 

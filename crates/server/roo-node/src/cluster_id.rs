@@ -155,6 +155,7 @@ impl ClusterIdTracker {
                 id: random_id,
                 is_settled: false,
                 is_original: true,
+                original_backup: None,
             };
         }
     }
@@ -375,6 +376,7 @@ fn settled_id(
         id,
         is_settled: true,
         is_original: false,
+        original_backup: None,
     };
     if let Some(id) = majority_id(others, ensemble).filter(|id| !own.is_original || *id == own.id) {
         return Some(settled(id));

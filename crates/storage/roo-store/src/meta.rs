@@ -44,8 +44,6 @@ pub struct ClusterRecord {
     pub was_member: bool,
     /// Where this server last saved a continuous backup.
     pub backup: Option<String>,
-    /// In a clone, the backup location of its original, which it must not write to.
-    pub original_backup: Option<String>,
 }
 
 impl ClusterRecord {
@@ -62,12 +60,12 @@ impl ClusterRecord {
                 id: fields.number("history")?,
                 is_settled: fields.is_set("settled"),
                 is_original: fields.is_set("original"),
+                original_backup: fields.number("original_backup"),
             },
             ensembles: ensemble_file::parse(&membership).ok()?,
             was_standalone: fields.is_set("alone"),
             was_member: fields.is_set("was_member"),
             backup: text("backup"),
-            original_backup: text("original_backup"),
         })
     }
 }
@@ -78,11 +76,13 @@ impl fmt::Display for ClusterRecord {
         writeln!(f, "history={:016x}", self.id.id)?;
         writeln!(f, "settled={}", self.id.is_settled)?;
         writeln!(f, "original={}", self.id.is_original)?;
+        if let Some(location) = self.id.original_backup {
+            writeln!(f, "original_backup={location:x}")?;
+        }
         writeln!(f, "alone={}", self.was_standalone)?;
         writeln!(f, "was_member={}", self.was_member)?;
         for (key, text) in [
             ("backup", &self.backup),
-            ("original_backup", &self.original_backup),
             ("membership", &Some(ensemble_file::to_text(&self.ensembles))),
         ] {
             for line in text.iter().flat_map(|text| text.lines()) {
@@ -131,12 +131,12 @@ impl Meta {
                     id: random[0],
                     is_settled: false,
                     is_original: false,
+                    original_backup: None,
                 },
                 ensembles: RememberedEnsembles::default(),
                 was_standalone: false,
                 was_member: false,
                 backup: None,
-                original_backup: None,
             },
             since_ms: now.0,
             newest_inherited_file: newest,

@@ -147,7 +147,7 @@ proptest! {
     ) {
         let all = ensemble(count);
         let server = |id| Server {
-            own: ClusterId { id, is_settled: false, is_original: false },
+            own: ClusterId { id, is_settled: false, is_original: false, original_backup: None },
             epoch: 0,
             others: BTreeMap::new(),
         };
@@ -166,6 +166,7 @@ fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<ClusterId>
     let history = |(peer, id, is_settled): &(i64, u64, bool)| {
         let history = ClusterId {
             is_original: false,
+            original_backup: None,
             id: *id,
             is_settled: *is_settled,
         };
@@ -178,6 +179,7 @@ fn heard(histories: &[(i64, u64, bool)]) -> BTreeMap<ServerId, Option<ClusterId>
 fn an_identity_is_settled_only_when_all_voters_know_it() {
     let own = ClusterId {
         is_original: false,
+        original_backup: None,
         id: 1,
         is_settled: false,
     };
@@ -191,4 +193,26 @@ fn an_identity_is_settled_only_when_all_voters_know_it() {
     assert_eq!(ask(&heard(&[(1, 5, true), (2, 1, false)])), None);
     let most = ask(&heard(&[(1, 5, true), (2, 5, true)]));
     assert_eq!(most.map(|own| own.id), Some(5));
+}
+
+#[test]
+fn an_empty_member_of_a_clone_learns_where_its_original_keeps_backups() {
+    let (disk, meta) = found();
+    let clone = ClusterId {
+        id: 9,
+        original_backup: Some(0xbac),
+        ..meta.cluster.id
+    };
+    let tracker = ClusterIdTracker::new(
+        Arc::new(MetaFile::new(&disk, Path::new("/d"), meta)),
+        "/d".into(),
+    );
+    tracker.start_empty(true, 5);
+    let (link, to) = (roo_zab::message::LinkId(2), ServerId(2));
+    tracker.on_link_effect(&LinkEffect::Open { link, to });
+    tracker.on_handshake(to, Some(clone), &ensemble(3)).unwrap();
+    tracker.adopt_leader_id();
+    tracker.save().unwrap();
+    let written = Meta::read(disk.as_ref(), Path::new("/d")).unwrap().unwrap();
+    assert_eq!(written.cluster.id, clone);
 }

@@ -92,6 +92,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
             id: history.id,
             is_settled: history.settled,
             is_original: history.original,
+            original_backup: history.original_backup,
         }),
         nonce: match hello.nonce.is_empty() {
             true => None,

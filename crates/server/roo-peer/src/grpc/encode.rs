@@ -59,6 +59,7 @@ fn hello_message(hello: &Hello) -> pb::Hello {
             id: history.id,
             settled: history.is_settled,
             original: history.is_original,
+            original_backup: history.original_backup,
         }),
         nonce: hello
             .nonce

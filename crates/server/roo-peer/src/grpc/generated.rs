@@ -119,6 +119,9 @@ pub struct History {
     /// The id was chosen while the history was empty.
     #[prost(bool, tag = "3")]
     pub original: bool,
+    /// In a clone: a hash of the original's backup location, which no member may write to.
+    #[prost(fixed64, optional, tag = "4")]
+    pub original_backup: ::core::option::Option<u64>,
 }
 /// Sent by an acceptor that has the shared secret.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -578,6 +578,7 @@ fn servers_of_different_ensembles_refuse_each_other(transport: &Transport) {
 
 fn servers_with_different_histories_refuse_each_other_once_both_are_settled(transport: &Transport) {
     let history = |id, is_settled| ClusterId {
+        original_backup: Some(id + 1),
         id,
         is_settled,
         is_original: !is_settled,

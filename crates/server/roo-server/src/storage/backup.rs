@@ -22,6 +22,7 @@ use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
+use roo_proto::ensemble::fingerprint;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_replica::Role;
 use roo_store::error::StoreError;
@@ -204,7 +205,7 @@ impl BackupThread {
         let (destination, store_settings) = (location.clone(), settings.clone());
         let meta = self.shared.ensemble.cluster_id.meta();
         let (cluster, name) = (meta.get().cluster, Some(location.to_string()));
-        if cluster.original_backup == name {
+        if cluster.id.original_backup == name.as_deref().map(fingerprint) {
             return Err(UploadError::from(StoreError::Layout {
                 path: self.config.data_dir.clone(),
                 what: format!("this data was copied from the ensemble whose backup is {location}"),

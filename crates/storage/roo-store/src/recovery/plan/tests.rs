@@ -559,6 +559,6 @@ fn a_copy_of_a_standalone_server_does_not_continue_the_originals_backup() {
         disk.move_to("clone");
         let copy = open(&disk, "/d", "/d", 4).unwrap().cluster;
         assert_eq!(copy.id == original, was_member);
-        assert_eq!(copy.original_backup, None);
+        assert_eq!(copy.id.original_backup, None);
     }
 }
