@@ -40,16 +40,23 @@ pub(super) fn build() -> Result<PathBuf> {
     }
     // With a target, the flags don't apply to build scripts and macros.
     let target = target()?;
+    // The names of functions stay, but their lines would make the program four times as large. A package
+    // with settings of its own doesn't inherit `strip` from its profile.
+    let strip = "--config=profile.dist.package.roo-cli.strip='debuginfo'";
     crate::run(
         "cargo",
-        &[build::DIST, &["--locked", "--target", &target]].concat(),
-        // The names of functions stay, but their lines would double the size.
-        &[
-            ("RUSTFLAGS", &flags),
-            ("CARGO_PROFILE_DIST_STRIP", "debuginfo"),
-        ],
+        &[build::DIST, &["--locked", "--target", &target, strip]].concat(),
+        &[("RUSTFLAGS", &flags)],
     )?;
-    Ok(build::program(&format!("{target}/dist"), "roo"))
+    let program = build::program(&format!("{target}/dist"), "roo");
+    if IS_LINUX {
+        let sections = output("readelf", &["--sections", text(&program)?])?;
+        anyhow::ensure!(
+            !sections.contains(".debug_info"),
+            "the program wasn't stripped"
+        );
+    }
+    Ok(program)
 }
 
 /// The files that Linux loads with a program: none if it's static.
