@@ -38,6 +38,8 @@ pub(super) fn build() -> Result<PathBuf> {
         crate::run("cc", &compile, &[])?;
         flags += &format!(" -C target-feature=+crt-static -C link-arg={object}");
     }
+    // The build date is the commit's.
+    let commit = output("git", &["rev-parse", "HEAD"]).unwrap_or_default();
     // With a target, the flags don't apply to build scripts and macros.
     let target = target()?;
     // The names of functions stay, but their lines would make the program four times as large. A package
@@ -46,7 +48,7 @@ pub(super) fn build() -> Result<PathBuf> {
     crate::run(
         "cargo",
         &[build::DIST, &["--locked", "--target", &target, strip]].concat(),
-        &[("RUSTFLAGS", &flags)],
+        &[("RUSTFLAGS", &flags), ("ROO_COMMIT", &commit)],
     )?;
     let program = build::program(&format!("{target}/dist"), "roo");
     if IS_LINUX {

@@ -9,7 +9,9 @@ use super::response::Pairs;
 pub const VERSION: &str = concat!(
     "3.10.0-rookeeper-",
     env!("CARGO_PKG_VERSION"),
-    ", built on 2026-11-24 00:00 UTC"
+    ", built on ",
+    env!("ROO_BUILD_DATE"),
+    " UTC"
 );
 
 /// Java's keys, with the equivalent values of this process.
