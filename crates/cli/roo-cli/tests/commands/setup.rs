@@ -260,3 +260,17 @@ fn a_certificate_for_another_host_stays_out_of_use_on_the_client_port() {
     server.await_log("ssl.keyStore.location: cannot read");
     a.run("ls /").assert_code(0);
 }
+
+#[test]
+fn status_prefers_the_hosts_ensemble_to_the_remains_of_a_local_one() {
+    let host = Host::new();
+    let (_server, elsewhere) = (host.init(), tempfile::tempdir().unwrap());
+    let remains = elsewhere.path().join("ensemble");
+    fs::create_dir(&remains).unwrap();
+    fs::write(
+        remains.join("ensemble.json"),
+        r#"{"servers":[{"id":1,"client_port":1,"peer_port":2}]}"#,
+    )
+    .unwrap();
+    Output::of(host.command("status").current_dir(&elsewhere)).assert_code(0);
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use roo_credentials::host_dir::HostDir;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure, exit_with};
 use roo_shell::output::Output;
@@ -141,7 +142,11 @@ fn local_ensemble(
     };
     let asks_for_folder = match &connect.server {
         Some(_) => false,
-        None => has_dir_option || !connect.specifies_servers(),
+        // On a host of `roo init`, all other commands use that host's ensemble.
+        None => {
+            has_dir_option
+                || !(connect.specifies_servers() || HostDir::from_environment().is_complete())
+        }
     };
     // The state file also lists stopped servers, so prefer it if it contains all given servers.
     Ok(state.filter(|state| {
