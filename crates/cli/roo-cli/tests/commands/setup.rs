@@ -106,6 +106,9 @@ fn two_hosts_join_at_once_and_the_first_is_replaced_at_its_own_address() {
     for server in &others {
         server.await_out("Joined as server");
     }
+    a.run("cert client app").assert_code(0);
+    a.run("--client-configuration client-app.cfg get /kept")
+        .assert_code(0);
     d.is_refused(&join, "the token has no uses left");
     let token = b.token("--uses 1");
     d.start(&format!("{token} --replace 1"))

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result};
 use roo_config::parse::Settings;
 use roo_credentials::host_dir::{CA, CONFIG, HostDir, OPERATOR_SUBJECT};
 use roo_credentials::random_text;
+use roo_proto::ensemble::host_and_port;
 use roo_shell::output::Output;
 use roo_status::probe::client_addresses;
 use roo_tls::describe;
@@ -104,19 +105,27 @@ fn store_settings(names: [&str; 2], file: &str, password: &str) -> String {
     names.map(lines).concat()
 }
 
-/// The connect string of the ensemble whose CA signs, if its members use the same port.
+/// The connect string of the ensemble whose CA signs. Members are assumed to use this one's port,
+/// and those that share a host with another are left out.
 fn ensemble_addresses(dir: &Path) -> Option<String> {
     let host = Some(HostDir::from_environment()).filter(|host| uses_ensemble_ca(dir, host))?;
     let mut settings = Settings::default();
     settings.read_file(&host.path(CONFIG)).ok()?;
     let config = settings.config().ok()?;
-    let addresses = client_addresses(
-        &config.ensemble?.ensemble,
-        config.client_tls.secure_address?.port(),
-        true,
-    );
-    Some(Vec::from_iter(addresses.into_iter().filter_map(|(_, it)| it)).join(","))
-        .filter(|it| !it.is_empty())
+    let (member, port) = (config.ensemble?, config.client_tls.secure_address?.port());
+    let own = &member
+        .ensemble
+        .members
+        .get(&member.me)?
+        .addresses
+        .first()?
+        .host;
+    let addresses = client_addresses(&member.ensemble, port, true)
+        .into_iter()
+        .filter_map(|(id, address)| {
+            address.or_else(|| (id == member.me).then(|| host_and_port(own, port)))
+        });
+    Some(Vec::from_iter(addresses).join(","))
 }
 
 /// Puts a renewed certificate into the PKCS12 file beside `pem`, and keeps its password.
