@@ -113,7 +113,7 @@ pub struct Meta {
     /// one.
     pub(crate) file_id: String,
     /// At how many consecutive starts `file_id` has changed; at most [`MAX_MOVES`].
-    pub(crate) moves: u32,
+    moves: u32,
 }
 
 impl Meta {

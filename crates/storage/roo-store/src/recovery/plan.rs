@@ -12,7 +12,7 @@ use crate::epoch_file::{self, EpochFile};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::health::MAX_FINDINGS;
 use crate::log_location::{Layout, LogLocation};
-use crate::meta::{self, ClusterRecord, MAX_MOVES, Meta};
+use crate::meta::{self, ClusterRecord, Meta};
 use crate::metadata_file;
 use crate::state_file::{self, StoredState};
 
@@ -277,11 +277,7 @@ fn next_meta(files: &Files, is_copy: bool, inputs: PlanInputs) -> Meta {
     meta.cluster.was_member |= inputs.member.is_some();
     // The original of a standalone server may still be running. A server only writes and deletes the
     // objects of its own cluster id, so a new one keeps the two apart in the backup.
-    if is_copy
-        && meta.moves < MAX_MOVES
-        && !meta.cluster.was_member
-        && meta.cluster.backup.is_some()
-    {
+    if is_copy && !meta.cluster.was_member && meta.cluster.backup.is_some() {
         meta.cluster.id.id = inputs.random[0];
     }
     // A crash may leave `roo.meta` without `roo.state`. Apache's data must not look damaged then, and any

@@ -560,5 +560,11 @@ fn a_copy_of_a_standalone_server_does_not_continue_the_originals_backup() {
         let copy = open(&disk, "/d", "/d", 4).unwrap().cluster;
         assert_eq!(copy.id == original, was_member);
         assert_eq!(copy.id.original_backup, None);
+        let mut last = copy.id;
+        for generation in 5..10 {
+            disk.move_to(&format!("clone {generation}"));
+            let next = open(&disk, "/d", "/d", generation).unwrap().cluster.id;
+            assert_eq!(std::mem::replace(&mut last, next) == next, was_member);
+        }
     }
 }
