@@ -38,10 +38,24 @@ pub(crate) enum Host {
 /// The subject's common name as a host, if `subjectAltName` has no hosts. This is the only part of
 /// the subject that is checked against a CA's name constraints, so no other part may be used as a
 /// host.
-pub(crate) fn common_name_as_host(parsed: &X509Certificate<'_>) -> Option<Host> {
+fn common_name_as_host(parsed: &X509Certificate<'_>) -> Option<Host> {
     if alternative_names(parsed).ok()? != Names::default() {
         return None;
     }
+    host_in_common_name(parsed)
+}
+
+/// The common name as a host, if name constraints apply to it: as in Java, unless `subjectAltName` has
+/// a name of the same kind.
+pub(crate) fn constrained_common_name(parsed: &X509Certificate<'_>) -> Option<Host> {
+    let names = alternative_names(parsed).ok()?;
+    host_in_common_name(parsed).filter(|host| match host {
+        Host::Name(_) => names.hosts.is_empty(),
+        Host::Address(_) => names.addresses.is_empty(),
+    })
+}
+
+fn host_in_common_name(parsed: &X509Certificate<'_>) -> Option<Host> {
     // Of several common names, the last one is the most specific.
     let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
     if let Ok(address) = name.parse() {

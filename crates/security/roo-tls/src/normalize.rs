@@ -16,7 +16,7 @@ use x509_parser::extensions::{ParsedExtension, X509Extension};
 use crate::certificate::is_authority;
 use crate::der::{BOOLEAN, CONTEXT_0, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
 use crate::der::{take, wrap};
-use crate::names::{Host, common_name_as_host};
+use crate::names::{Host, constrained_common_name};
 use crate::policies;
 use crate::settings::Side;
 use crate::subtrees::{NAME_CONSTRAINTS, Subtrees};
@@ -98,7 +98,7 @@ pub(crate) fn normalize<'c>(
 fn extensions(parsed: &X509Certificate<'_>, position: Position) -> Option<Vec<u8>> {
     // Copy the common name into `subjectAltName`, so that webpki checks it against name
     // constraints.
-    let host = common_name_as_host(parsed).filter(|_| position != Position::Issuer);
+    let host = constrained_common_name(parsed).filter(|_| position != Position::Issuer);
     let mut added_name = host.map(|host| match host {
         Host::Name(name) => wrap(DNS_NAME, &[name.as_bytes()]),
         Host::Address(IpAddr::V4(address)) => wrap(IP_ADDRESS, &[&address.octets()]),

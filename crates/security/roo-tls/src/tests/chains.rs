@@ -352,3 +352,21 @@ fn a_changed_certificate_does_not_pass_with_the_signature_of_its_original() {
     let refused = Err(rustls::CertificateError::BadSignature);
     assert_eq!(verify(&changed, &genuine), refused);
 }
+
+#[test]
+fn an_alternative_name_of_another_kind_does_not_exempt_the_common_name() {
+    let pki = Pki::new();
+    let shop = constrained(&pki);
+    for (name, other) in [
+        ("zk1.example", SanType::IpAddress([10, 1, 0, 1].into())),
+        (
+            "10.2.0.1",
+            SanType::DnsName("shop.example".try_into().unwrap()),
+        ),
+    ] {
+        let issued = issue(Some(&shop), name, |params| {
+            params.subject_alt_names = vec![other.clone()]
+        });
+        refused(as_client(&pki, &first(&shop), &issued), "name constraints");
+    }
+}
