@@ -22,6 +22,13 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 /// How often to check whether a step has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Defaults for Cargo's variables, which make a first build faster. Only our own crates are affected, so
+/// the dependencies are shared with other builds.
+const CARGO_SETTINGS: [(&str, &str); 2] = [
+    ("CARGO_INCREMENTAL", "0"),
+    ("CARGO_PROFILE_DEV_DEBUG", "false"),
+];
+
 /// The result of a step.
 pub(super) struct Outcome {
     pub(super) name: &'static str,
@@ -119,6 +126,11 @@ impl Runner {
             .arg(&self.xtask)
             .args(["ci-step", step.name])
             .args((self.size == Size::Full).then_some("--all"))
+            .envs(
+                CARGO_SETTINGS
+                    .into_iter()
+                    .filter(|(name, _)| std::env::var_os(name).is_none()),
+            )
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)

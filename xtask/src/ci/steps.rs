@@ -24,7 +24,7 @@ impl Size {
         tools.iter().all(can_use)
     }
 
-    /// The short run shares its build with `cargo test`; the full run tests what packages contain.
+    /// The short run shares its dependencies with `cargo test`; the full run tests what packages contain.
     const fn features(self) -> Features {
         match self {
             Self::Short => Features::Default,
