@@ -83,6 +83,8 @@ pub enum CloseReason {
     ConfigAhead,
     /// At least one proposal is missing.
     Gap,
+    /// The rest of the log that a learner is receiving has been purged, or can't be read.
+    LogUnavailable,
     /// The learner can't truncate its log as the leader demands, and reconnects for a snapshot.
     NeedsSnapshot,
     /// The leader lacks records that may have been acknowledged. The learner reconnects for a
@@ -136,6 +138,9 @@ impl fmt::Display for CloseReason {
             Self::EpochAhead => "it has accepted a later epoch than this leader's",
             Self::ConfigAhead => "it has a newer list of servers",
             Self::Gap => "a write is missing",
+            Self::LogUnavailable => {
+                "it needs a snapshot, because older logs are no longer available"
+            }
             Self::NeedsSnapshot => "this server needs a snapshot",
             Self::LostCommits => "it lacks writes that may have been acknowledged",
             Self::Replaced => "it has reconnected",

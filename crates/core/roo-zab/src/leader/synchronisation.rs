@@ -177,7 +177,7 @@ impl Leader {
             History::Unavailable if progress.has_sent_sync_header => {
                 // Some of the records have already been sent, so the learner must reconnect and
                 // start again.
-                return self.drop_learner(link, CloseReason::Gap, server, effects);
+                return self.drop_learner(link, CloseReason::LogUnavailable, server, effects);
             }
             History::Unavailable => self.execute_plan(Plan::Snapshot, link, server, effects),
             History::Records { records, end } => {

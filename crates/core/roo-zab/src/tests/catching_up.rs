@@ -3,13 +3,22 @@
 use roo_proto::ids::{ServerId, Zxid};
 
 use super::harness::{Choice, World, config};
-use crate::{Config, Event, Message};
+use crate::effect::{CloseReason, LinkEffect};
+use crate::event::History;
+use crate::message::LinkId;
+use crate::{Config, Effect, Event, Message};
 
 const RECORD: &str = "a record of 32 bytes, not fewer.";
 
-/// Commits `writes` records while the leader sends a snapshot, and one more after each later step of
-/// the leader's jobs. Returns the number of steps.
-fn catch_up(writes: usize, commit_log_bytes: usize) -> usize {
+fn run_others(world: &mut World, job: Choice) {
+    while let Some(choice) = world.choices().into_iter().find(|it| *it != job) {
+        world.choose(choice);
+    }
+}
+
+/// Commits `writes` records while the leader sends a snapshot. Also returns the leader and the learner,
+/// and their link.
+fn fall_behind(writes: usize, commit_log_bytes: usize) -> (World, [ServerId; 2], LinkId) {
     let config = Config {
         commit_log_count: 2,
         commit_log_bytes,
@@ -18,31 +27,32 @@ fn catch_up(writes: usize, commit_log_bytes: usize) -> usize {
     };
     let (mut world, [leader, _, late]) = World::after_first_write(config, 100);
     let job = Choice::Job(leader);
-    let run_others = |world: &mut World| {
-        while let Some(choice) = world.choices().into_iter().find(|it| *it != job) {
-            world.choose(choice);
-        }
-    };
     world.crash(late, 0);
     world.settle();
     // The log has nothing up to the snapshot.
     world.purge(leader);
     world.start(late);
-    run_others(&mut world);
+    run_others(&mut world, job);
     while !world.choices().contains(&job) {
         let (at, id) = world.next_deadline().unwrap();
         world.now = world.now.max(at);
         world.handle(id, Event::DeadlineReached);
-        run_others(&mut world);
+        run_others(&mut world, job);
     }
     let links = world.zab(leader).status().links;
     let link = links.iter().find(|it| it.peer == late).unwrap().link;
-    let mut last = Zxid::ZERO;
     for _ in 0..writes {
-        last = world.propose(leader, RECORD).unwrap();
-        run_others(&mut world);
+        world.propose(leader, RECORD).unwrap();
+        run_others(&mut world, job);
     }
     world.chunk = 100;
+    (world, [leader, late], link)
+}
+
+/// Commits one more record after each step of the leader's jobs. Returns the number of steps.
+fn catch_up(writes: usize, commit_log_bytes: usize) -> usize {
+    let (mut world, [leader, late], link) = fall_behind(writes, commit_log_bytes);
+    let (job, mut last) = (Choice::Job(leader), Zxid::ZERO);
     let mut steps = 0;
     while world.choices().contains(&job) {
         world.choose(job);
@@ -50,7 +60,7 @@ fn catch_up(writes: usize, commit_log_bytes: usize) -> usize {
         let message = Message::Pong { round: 0 };
         world.handle(leader, Event::Received { link, message });
         last = world.propose(leader, RECORD).unwrap();
-        run_others(&mut world);
+        run_others(&mut world, job);
         steps += 1;
     }
     assert_eq!(world.node(late).state_zxid, last);
@@ -75,4 +85,27 @@ fn records_that_are_too_many_for_the_memory_come_from_the_log() {
     // 800 fit. A step reads 100 from the log, but only 2 from memory.
     let steps = catch_up(850, 64 * 200);
     assert!((9..40).contains(&steps), "{steps}");
+}
+
+#[test]
+fn a_log_that_is_purged_meanwhile_is_not_reported_as_a_missing_write() {
+    let (mut world, [leader, _], link) = fall_behind(850, 64 * 200);
+    world.choose(Choice::Job(leader));
+    let (mut zab, mut effects, history) = (
+        world.zab(leader).clone(),
+        std::vec::Vec::new(),
+        History::Unavailable,
+    );
+    zab.handle(
+        world.now,
+        Event::HistoryRead { link, history },
+        &mut effects,
+    );
+    assert!(effects.iter().any(|it| matches!(
+        it,
+        Effect::Link(LinkEffect::Close {
+            why: CloseReason::LogUnavailable,
+            ..
+        })
+    )));
 }

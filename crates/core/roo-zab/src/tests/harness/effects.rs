@@ -34,10 +34,7 @@ impl World {
                 self.dials.push_back((sequence, id, link, to));
             }
             Effect::Link(LinkEffect::Close { link, why }) => {
-                // A leader, whose links have odd ids, may have purged the records that it was sending.
-                let may_lack_records = link.0 % 2 == 1 && self.node(id).disk.log_from > 0;
-                let is_fault = why == CloseReason::UnexpectedPacket
-                    || (why == CloseReason::Gap && !may_lack_records);
+                let is_fault = matches!(why, CloseReason::UnexpectedPacket | CloseReason::Gap);
                 assert!(
                     !is_fault,
                     "{} breaks with a server like itself: {why:?}",
