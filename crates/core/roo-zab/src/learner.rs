@@ -125,7 +125,7 @@ pub(crate) struct Learner {
     /// The proposed ensemble in LEADERINFO.
     leader_proposed: Option<Arc<Ensemble>>,
     /// Whether this server's history began independently of the leader's, so that equal zxids name
-    /// different records.
+    /// different records, according to the handshake of this link.
     pub(crate) has_unrelated_history: bool,
     /// The last zxid that this server's acknowledgements cover. From the ACK of NEWLEADER on, it's
     /// never beyond the durable end of the log.

@@ -370,10 +370,12 @@ impl Zab {
     }
 
     /// Makes a learner ask for a snapshot if its leader's history began independently of its own.
-    /// Equal zxids then name different records, so a DIFF would mix the two histories.
+    /// Equal zxids then name different records, so a DIFF would mix the two histories. A handshake
+    /// after the link has opened belongs to another connection, and perhaps to another process.
     fn on_unrelated_history(&mut self, peer: ServerId) {
         if let RoleState::Learning(learner) = &mut self.role_state
             && learner.leader == peer
+            && learner.stage == LearnerStage::Dialling
         {
             learner.has_unrelated_history = self.server.log.last() > Zxid::ZERO;
         }

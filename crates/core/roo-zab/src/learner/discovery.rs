@@ -19,7 +19,8 @@ impl Learner {
     pub(super) fn dial(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         self.link = server.new_link();
         self.retry_at = None;
-        self.leader_lineage = None;
+        // The leader may have been emptied or synchronised since the last link.
+        (self.leader_lineage, self.has_unrelated_history) = (None, false);
         self.last_activity_at = server.now;
         effects.push(Effect::Link(LinkEffect::Open {
             link: self.link,

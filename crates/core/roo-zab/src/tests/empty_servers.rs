@@ -423,3 +423,47 @@ fn a_learner_counts_an_ensemble_that_only_the_snapshot_has_revealed() {
         Some(Cause::OldSnapshot)
     );
 }
+
+#[test]
+fn only_the_current_links_handshake_makes_a_history_unrelated() {
+    for (position, is_unrelated) in [(1, false), (2, true), (3, false)] {
+        let (mut zab, _) = started(config(ServerId(1)), recovered(ensemble(0, &[1, 2, 3], &[])));
+        handle(
+            &mut zab,
+            [
+                notified(3, PeerState::Leading, 1, 3, 6),
+                notified(2, PeerState::Following, 1, 3, 6),
+            ],
+        );
+        let (link, which, epoch) = (LinkId(4), EpochKind::Accepted, 3);
+        let message = Message::LeaderInfo {
+            epoch,
+            active: None,
+            proposed: None,
+            kind: PeerKind::RooKeeper,
+        };
+        let mut events = Vec::from([
+            Event::LinkClosed { link: LinkId(2) },
+            Event::DeadlineReached,
+            Event::LinkOpened { link },
+            Event::Received { link, message },
+            Event::EpochDurable { which, epoch },
+        ]);
+        events.insert(position, Event::UnrelatedHistory { peer: ServerId(3) });
+        let (mut now, mut effects) = (Time(1), Vec::new());
+        for event in events {
+            if matches!(event, Event::DeadlineReached) {
+                now = zab.next_deadline().unwrap();
+            }
+            zab.handle(now, event, &mut effects);
+        }
+        let Some(Effect::Send {
+            message: Message::AckEpoch { last_zxid, .. },
+            ..
+        }) = effects.last()
+        else {
+            panic!("{effects:?}");
+        };
+        assert_eq!(*last_zxid == Zxid::ZERO, is_unrelated, "{position}");
+    }
+}
