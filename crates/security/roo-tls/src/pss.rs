@@ -1,5 +1,6 @@
 //! Verifies the handshake signatures of clients with RSA-PSS keys (RFC 4055), which rustls doesn't
-//! know. Servers and CAs can't have such keys.
+//! know. Servers and CAs can't have such keys. They need TLS 1.3, because rustls doesn't offer
+//! unknown signature schemes with TLS 1.2.
 
 use aws_lc_rs::signature::{self, RsaParameters, UnparsedPublicKey};
 use rustls::client::danger::HandshakeSignatureValid;

@@ -25,9 +25,7 @@ macro_rules! check_signatures {
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let key = public_key(cert)?;
-            pss::verify(message, &key, dss)
-                .unwrap_or_else(|| verify_tls12(message, &key, dss, &self.algorithms))
+            verify_tls12(message, &public_key(cert)?, dss, &self.algorithms)
         }
 
         fn verify_tls13_signature(

@@ -22,13 +22,11 @@ const SHA256: &[u8] = b"\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x01";
 struct Relabeled {
     signer: Arc<dyn Signer>,
     label: SignatureScheme,
-    /// With TLS 1.2, rustls's client may hide the offered schemes that it doesn't know.
-    checks_offer: bool,
 }
 
 impl SigningKey for Relabeled {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        assert!(!self.checks_offer || offered.contains(&self.label));
+        assert!(offered.contains(&self.label));
         Some(Box::new(self.clone()))
     }
 
@@ -76,26 +74,20 @@ fn a_client_may_sign_only_as_its_key_allows() {
         (&only_sha256[..], RSA_PSS_SHA384, 0x080a, false),
     ] {
         let issued = with_key(&pki, kind, pair.public_key_raw());
-        for protocol in ["TLSv1.2", "TLSv1.3"] {
-            let signer = Relabeled {
-                signer: key.choose_scheme(&[scheme]).unwrap().into(),
-                label: code.into(),
-                checks_offer: protocol == "TLSv1.3",
-            };
-            let own = CertifiedKey::new(vec![certificate(&issued.certificates)], Arc::new(signer));
-            let client = client(TlsSettings {
-                protocol: Some(protocol.into()),
-                ..pki.client_settings(None)
-            });
-            let mut config = ClientConfig::clone(&client.config());
-            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
-            let error = connect(server.config(), Arc::new(config), "localhost").err();
-            assert_eq!(
-                error.is_none(),
-                is_accepted,
-                "{protocol} {code:x} {error:?}"
-            );
-        }
+
+        let signer = Relabeled {
+            signer: key.choose_scheme(&[scheme]).unwrap().into(),
+            label: code.into(),
+        };
+        let own = CertifiedKey::new(vec![certificate(&issued.certificates)], Arc::new(signer));
+        let client = client(TlsSettings {
+            protocol: Some("TLSv1.3".into()),
+            ..pki.client_settings(None)
+        });
+        let mut config = ClientConfig::clone(&client.config());
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+        let error = connect(server.config(), Arc::new(config), "localhost").err();
+        assert_eq!(error.is_none(), is_accepted, "{code:x} {error:?}");
     }
 }
 
