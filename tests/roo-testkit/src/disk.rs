@@ -37,7 +37,13 @@ pub fn with_preloading(program: PathBuf) -> Result<PathBuf> {
     if has_loader || !head.starts_with(b"\x7fELF") {
         return Ok(program);
     }
-    let program = fs::canonicalize(program)?.display().to_string();
+    launcher(&fs::canonicalize(program)?)
+}
+
+/// A program that runs `program`, and passes its disk operations to another process, which has the libraries
+/// in `LD_PRELOAD`. `program` is an absolute path, or a name in `PATH`.
+pub fn launcher(program: &Path) -> Result<PathBuf> {
+    let program = program.display().to_string();
     let launcher = root()
         .join("target/interop/launchers")
         .join(program.replace('/', "_"));

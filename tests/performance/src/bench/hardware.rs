@@ -1,15 +1,15 @@
 //! Disks and links that are slower than the machine's, in the same way for all servers.
 //!
-//! A preloaded library slows down the syncs. Messages between servers pass through proxies in this
-//! process, which need no privileges, unlike netem. Their CPU time doesn't count as the servers',
+//! Another process makes and delays the syncs. Messages between servers pass through proxies in this
+//! process, which need no privileges, unlike netem. The CPU time of both doesn't count as the servers',
 //! but they share the cores.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
-use roo_testkit::disk::slow_disk;
+use roo_testkit::disk::{launcher, slow_disk};
 
 /// How slow the disks and the links are. The default changes nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, clap::Args)]
@@ -44,6 +44,15 @@ impl Hardware {
     pub(super) const fn with_slow_links(mut self) -> Self {
         self.link_ms = Duration::from_millis(1);
         self
+    }
+
+    /// The program that starts a server. The static `roo` of packages needs a launcher for slow syncs, so all
+    /// servers get one and have the same overhead.
+    pub(super) fn program(self, server: PathBuf) -> Result<PathBuf> {
+        if self.sync_ms.is_zero() {
+            return Ok(server);
+        }
+        launcher(&server)
     }
 
     /// The environment variables for a server. A library may be compiled in `dir`.

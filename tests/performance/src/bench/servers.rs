@@ -155,7 +155,7 @@ impl Server {
         let mut server = Self {
             kind,
             cluster,
-            program,
+            program: hardware.program(program)?,
             _volumes,
         };
         server.restart_all(settings)?;

@@ -1,4 +1,4 @@
-/* Runs the static program PROGRAM, on which LD_PRELOAD has no effect, with the disk of such a library.
+/* Runs PROGRAM with the disk of a library in LD_PRELOAD, even if the program is static.
  *
  * The program takes over this process. A seccomp filter passes its disk operations to a child, which
  * has the library. The child makes the syncs. For a read or a write, it only makes an empty one, and
@@ -125,7 +125,8 @@ int main(int count, char **arguments) {
         int received = recv(channel[0], &byte, 1, 0);
         close(listener);
         check(received - 1, "start the supervisor");
+        unsetenv("LD_PRELOAD");
     }
     arguments[0] = PROGRAM;
-    return check(execv(PROGRAM, arguments), PROGRAM);
+    return check(execvp(PROGRAM, arguments), PROGRAM);
 }
