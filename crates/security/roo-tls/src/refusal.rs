@@ -212,8 +212,8 @@ fn describe_webpki_error(error: &Error) -> String {
         Error::PathLenConstraintViolated => "its chain is longer than the pathlen of a CA allows",
         Error::NameConstraintViolation => {
             "the name constraints of its CA don't allow its names. The common name counts if \
-             there is no host in subjectAltName, and only constraints on hosts, IP addresses \
-             and subjects are supported"
+             there is no host in subjectAltName, and only constraints on hosts, IP addresses, \
+             email addresses and subjects are supported"
         }
         Error::MalformedDnsIdentifier => {
             "its CA has name constraints, and one of its host names is malformed"

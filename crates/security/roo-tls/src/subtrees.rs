@@ -1,4 +1,4 @@
-//! Checks name constraints on subjects (`dirName`), and leaves all other kinds to webpki.
+//! Checks name constraints on subjects (`dirName`) and email addresses, and leaves all other kinds to webpki.
 //!
 //! Unicode isn't normalized. If it's unclear whether two names match, the certificate is refused.
 
@@ -19,7 +19,7 @@ const DIRECTORY_NAME: u8 = 0xa4;
 /// Limits the work for one certificate and one CA.
 const MAX_COMPARISONS: usize = 1000;
 
-const OUTSIDE: &str = "the name constraints of its CA don't allow its subject";
+const OUTSIDE: &str = "the name constraints of its CA don't allow its subject or email address";
 
 /// Checks a path that ends with the leaf, below a trusted CA with the constraints `anchor`.
 pub(crate) fn check(anchor: &[u8], path: &[&X509Certificate<'_>]) -> Result<(), &'static str> {
@@ -43,8 +43,9 @@ pub(crate) fn check(anchor: &[u8], path: &[&X509Certificate<'_>]) -> Result<(), 
 pub(crate) struct Subtrees<'c> {
     permitted: Vec<X509Name<'c>>,
     excluded: Vec<X509Name<'c>>,
-    limits_email: bool,
-    /// The encoded constraints without those on subjects.
+    permitted_email: Vec<&'c str>,
+    excluded_email: Vec<&'c str>,
+    /// The encoded constraints without those on subjects and email addresses.
     pub(crate) others: Vec<u8>,
 }
 
@@ -57,9 +58,9 @@ impl<'c> Subtrees<'c> {
     /// Reads the content of the extension's sequence; `None` if it's malformed.
     pub(crate) fn read(mut bytes: &'c [u8]) -> Option<Self> {
         let mut all = Self::default();
-        for (tag, names) in [
-            (PERMITTED, &mut all.permitted),
-            (EXCLUDED, &mut all.excluded),
+        for (tag, names, addresses) in [
+            (PERMITTED, &mut all.permitted, &mut all.permitted_email),
+            (EXCLUDED, &mut all.excluded, &mut all.excluded_email),
         ] {
             if bytes.first() != Some(&tag) {
                 continue;
@@ -70,8 +71,10 @@ impl<'c> Subtrees<'c> {
                 let (_, subtree) = take(&mut list).filter(|(tag, _)| *tag == SEQUENCE)?;
                 let mut rest = subtree;
                 let (kind, base) = take(&mut rest).filter(|_| rest.is_empty())?;
-                all.limits_email |= kind == EMAIL_ADDRESS;
-                if kind == DIRECTORY_NAME {
+                if kind == EMAIL_ADDRESS {
+                    let has_host = |it: &&str| !it.is_empty() && !it.ends_with(['.', '@']);
+                    addresses.push(str::from_utf8(base).ok().filter(has_host)?);
+                } else if kind == DIRECTORY_NAME {
                     names.push(
                         X509Name::from_der(base)
                             .ok()
@@ -90,40 +93,72 @@ impl<'c> Subtrees<'c> {
     }
 
     fn allow(&self, certificate: &X509Certificate<'_>) -> bool {
-        let count = self.permitted.len() + self.excluded.len();
-        if count == 0 {
+        if self.subject_count() + self.email_count() == 0 {
             return true;
         }
-        let mut names = vec![certificate.subject()];
-        match certificate.subject_alternative_name() {
-            Ok(Some(alternatives)) => {
-                for name in &alternatives.value.general_names {
-                    match name {
-                        GeneralName::DirectoryName(name) => names.push(name),
-                        GeneralName::Invalid(..) => return false,
-                        _ => {}
-                    }
-                }
+        let Ok(alternatives) = certificate.subject_alternative_name() else {
+            return false;
+        };
+        let (mut subjects, mut addresses) = (vec![certificate.subject()], Vec::new());
+        for name in alternatives.iter().flat_map(|it| &it.value.general_names) {
+            match name {
+                GeneralName::DirectoryName(name) => subjects.push(name),
+                GeneralName::RFC822Name(address) => addresses.push(*address),
+                GeneralName::Invalid(..) => return false,
+                _ => {}
             }
-            // Constraints on email addresses now apply to the subject, and webpki can't check them.
-            Ok(None)
-                if !self.limits_email || certificate.subject().iter_email().next().is_none() => {}
-            _ => return false,
         }
-        names.len() * count <= MAX_COMPARISONS
-            && names.iter().all(|name| {
-                let is_permitted = self.permitted.is_empty()
-                    || self
-                        .permitted
-                        .iter()
-                        .any(|it| starts_with(name, it) == Match::Yes);
-                is_permitted
-                    && is_complete(name)
-                    && self
-                        .excluded
-                        .iter()
-                        .all(|it| starts_with(name, it) == Match::No)
-            })
+        // RFC 5280, section 4.2.1.10: the subject's addresses count if there are no alternative names.
+        if alternatives.is_none_or(|it| it.value.general_names.is_empty()) {
+            let in_subject = certificate.subject().iter_email();
+            addresses.extend(in_subject.map(|it| it.as_str().unwrap_or_default()));
+        }
+        subjects.len() * self.subject_count() + addresses.len() * self.email_count()
+            <= MAX_COMPARISONS
+            && subjects
+                .iter()
+                .all(|it| is_complete(it) && self.allow_subject(it))
+            && addresses.iter().all(|it| self.allow_email(it))
+    }
+
+    fn subject_count(&self) -> usize {
+        self.permitted.len() + self.excluded.len()
+    }
+
+    fn email_count(&self) -> usize {
+        self.permitted_email.len() + self.excluded_email.len()
+    }
+
+    fn allow_subject(&self, name: &X509Name<'_>) -> bool {
+        is_allowed(&self.permitted, &self.excluded, |base| {
+            starts_with(name, base)
+        })
+    }
+
+    fn allow_email(&self, address: &str) -> bool {
+        is_allowed(&self.permitted_email, &self.excluded_email, |base| {
+            email_matches(address, base)
+        })
+    }
+}
+
+fn is_allowed<T>(permitted: &[T], excluded: &[T], matches: impl Fn(&T) -> Match) -> bool {
+    (permitted.is_empty() || permitted.iter().any(|it| matches(it) == Match::Yes))
+        && excluded.iter().all(|it| matches(it) == Match::No)
+}
+
+/// `base` is a mailbox, a host, or a domain with a leading dot. Case is ignored, as in Java.
+fn email_matches(address: &str, base: &str) -> Match {
+    let (address, base) = (address.to_ascii_lowercase(), base.to_ascii_lowercase());
+    let is_plain = address
+        .bytes()
+        .all(|it| it.is_ascii_graphic() && it != b'"');
+    let host = address.split_once('@').map(|(_, host)| host);
+    match host.filter(|it| is_plain && !it.contains('@') && !it.ends_with('.')) {
+        None => Match::Unclear,
+        Some(host) if base.starts_with('.') && host.ends_with(&base) => Match::Yes,
+        Some(host) if base == host || base == address => Match::Yes,
+        Some(_) => Match::No,
     }
 }
 

@@ -1,6 +1,6 @@
-//! Constraints on policies and subjects.
+//! Constraints on policies, subjects and email addresses.
 
-use rcgen::{CustomExtension, DistinguishedName, DnType, GeneralSubtree, NameConstraints};
+use rcgen::{CustomExtension, DistinguishedName, DnType, GeneralSubtree, NameConstraints, SanType};
 
 use super::chains::{as_authority, as_client, first, issue, refused, rewrite, root};
 use super::*;
@@ -136,5 +136,68 @@ fn subject_constraints_are_enforced_for_trusted_and_intermediate_cas() {
         }
         refused(connect(&["Acme", "Apps", "other.test"]), "allow its names");
         refused(as_client(&pki, trusted, &alias), "allow its subject");
+    }
+}
+
+#[test]
+fn email_constraints_apply_to_alternative_names_or_else_to_the_subject() {
+    let pki = Pki::new();
+    let root = root(&pki);
+    let subtree = |base: &str| GeneralSubtree::Rfc822Name(base.into());
+    let limited = issue(Some(&root), "Limited", |params| {
+        as_authority(params);
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: ["acme.test", ".lab.test", "guest@other.test"]
+                .map(subtree)
+                .into(),
+            excluded_subtrees: vec![subtree("root@acme.test")],
+        });
+    });
+    for (address, is_accepted) in [
+        ("alice@ACME.test", true),
+        ("alice@a.lab.test", true),
+        ("guest@other.test", true),
+        ("alice@a.acme.test", false),
+        ("alice@lab.test", false),
+        ("alice@other.test", false),
+        ("Root@acme.test", false),
+        ("\"root\"@acme.test", false),
+        ("a@other.test@a.lab.test", false),
+        ("acme.test", false),
+    ] {
+        let as_alternative = issue(Some(&limited), "alice", |it| {
+            it.subject_alt_names = vec![SanType::Rfc822Name(address.try_into().unwrap())];
+        });
+        let in_subject = issue(Some(&limited), "alice", |it| {
+            let email = DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]);
+            it.distinguished_name.push(email, address);
+            it.subject_alt_names.clear();
+        });
+        for trusted in [&root.certificates, &first(&limited)] {
+            for issued in [&as_alternative, &in_subject] {
+                let result = as_client(&pki, trusted, issued);
+                assert_eq!(result.is_ok(), is_accepted, "{address}: {result:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_ca_with_a_malformed_email_constraint_is_refused() {
+    let pki = Pki::new();
+    let root = root(&pki);
+    for base in [".", "root@"] {
+        let limited = issue(Some(&root), "Limited", |params| {
+            as_authority(params);
+            params.name_constraints = Some(NameConstraints {
+                permitted_subtrees: Vec::new(),
+                excluded_subtrees: vec![GeneralSubtree::Rfc822Name(base.into())],
+            });
+        });
+        let issued = issue(Some(&limited), "alice", |_| {});
+        assert!(
+            as_client(&pki, &root.certificates, &issued).is_err(),
+            "{base}"
+        );
     }
 }
