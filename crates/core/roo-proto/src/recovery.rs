@@ -174,7 +174,7 @@ pub struct ClusterId {
     /// data.
     pub is_original: bool,
     /// In a clone, which has its original's id: the [fingerprint](crate::ensemble::fingerprint) of the
-    /// original's backup location. No server that adopts this id may write there.
+    /// original's backup location, or 0 if it had none. No server that adopts this id may write there.
     pub original_backup: Option<u64>,
 }
 

@@ -7,7 +7,7 @@
 //! | is a copy | a clone, or an ensemble on new hosts | forgets the ensemble, and waits for all configured voters |
 //! | looks like the original | a clone at block level, or a member with new addresses | keeps the quorums, and forgets the addresses |
 //!
-//! ADR 0053 has the reasons.
+//! In both cases, it no longer writes to the old backup. ADR 0053 has the reasons.
 
 use roo_proto::ensemble::{Endpoints, Ensemble, fingerprint};
 use roo_store::ensemble_file::RememberedEnsembles;
@@ -51,7 +51,7 @@ pub(crate) fn detach_from_original(
             for ensemble in remembered.active.iter_mut().chain(&mut remembered.proposed) {
                 replace_addresses(ensemble, member);
             }
-            plan.forgets_dynamic_config = true;
+            forget_backup_and_config(plan);
         }
     }
     if member.is_some() {
@@ -65,11 +65,18 @@ fn forget_original(plan: &mut StartPlan) {
         "this data directory is a copy, and the configuration names none of the servers of its \
          ensemble: this server keeps the data, and forgets those servers"
     );
+    plan.meta.cluster.ensembles = RememberedEnsembles::default();
+    forget_backup_and_config(plan);
+}
+
+/// Gives up the backup and the dynamic configuration, which belong to the servers at the old addresses.
+fn forget_backup_and_config(plan: &mut StartPlan) {
     let cluster = &mut plan.meta.cluster;
-    cluster.ensembles = RememberedEnsembles::default();
     if let Some(location) = cluster.backup.take() {
         cluster.id.original_backup = Some(fingerprint(&location));
     }
+    // Even without a backup, its followers must see that this server has left the old addresses.
+    cluster.id.original_backup.get_or_insert(0);
     plan.forgets_dynamic_config = true;
 }
 

@@ -270,6 +270,13 @@ impl ClusterIdTracker {
         });
         if !ids.own.is_settled || theirs.id != ids.own.id {
             self.set_own_id(&mut ids, theirs);
+        } else if theirs.original_backup.is_none() {
+            // The leader belongs to the original ensemble, so this server isn't a clone after all.
+            let own = ClusterId {
+                original_backup: None,
+                ..ids.own
+            };
+            self.set_own_id(&mut ids, own);
         }
     }
 

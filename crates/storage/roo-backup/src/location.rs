@@ -95,7 +95,10 @@ impl Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Directory(path) => write!(f, "{}", path.display()),
+            // Servers recognise a location by this text, so extra slashes and dots must not count.
+            Self::Directory(path) => {
+                write!(f, "{}", PathBuf::from_iter(path.components()).display())
+            }
             Self::Bucket { bucket, prefix, .. } if prefix.is_empty() => write!(f, "{bucket}"),
             Self::Bucket { bucket, prefix, .. } => write!(f, "{bucket}/{prefix}"),
         }
@@ -225,6 +228,7 @@ mod tests {
         let expected = (Cloud::Amazon, "s3://b".to_owned(), "p/q".to_owned());
         assert_eq!(bucket("s3://b/p/q/"), expected);
         assert_eq!(bucket("gs://b").2, "");
+        assert_eq!(Location::parse("/a/.//b/").unwrap().to_string(), "/a/b");
         assert_eq!(
             Location::parse("s3://b/p/").unwrap().to_string(),
             "s3://b/p"

@@ -216,3 +216,25 @@ fn an_empty_member_of_a_clone_learns_where_its_original_keeps_backups() {
     let written = Meta::read(disk.as_ref(), Path::new("/d")).unwrap().unwrap();
     assert_eq!(written.cluster.id, clone);
 }
+
+#[test]
+fn a_member_regains_the_backup_only_under_a_leader_of_the_original_ensemble() {
+    for (leaders, expected) in [(None, None), (Some(0), Some(0xbac))] {
+        let (disk, mut meta) = found();
+        meta.cluster.id.is_settled = true;
+        meta.cluster.id.original_backup = Some(0xbac);
+        let leader = ClusterId {
+            original_backup: leaders,
+            ..meta.cluster.id
+        };
+        let file = MetaFile::new(&disk, Path::new("/d"), meta);
+        let tracker = ClusterIdTracker::new(Arc::new(file), "/d".into());
+        let (link, to) = (roo_zab::message::LinkId(2), ServerId(2));
+        tracker.on_link_effect(&LinkEffect::Open { link, to });
+        tracker
+            .on_handshake(to, Some(leader), &ensemble(3))
+            .unwrap();
+        tracker.adopt_leader_id();
+        assert_eq!(tracker.own().original_backup, expected);
+    }
+}

@@ -208,7 +208,7 @@ impl BackupThread {
         if cluster.id.original_backup == name.as_deref().map(fingerprint) {
             return Err(UploadError::from(StoreError::Layout {
                 path: self.config.data_dir.clone(),
-                what: format!("this data was copied from the ensemble whose backup is {location}"),
+                what: format!("the backup {location} belongs to servers at other addresses"),
                 advice: "set backup.url to another location; the existing backup can still be \
                      restored"
                     .into(),

@@ -186,14 +186,21 @@ fn a_clone_saves_nothing_in_the_backup_of_production() {
     });
     production[0].stop().unwrap();
     let before = contents(&backup);
-    let mut clone = prepare(dir.path(), 1, &lines);
-    copy_dir(production[0].data_dir(), clone[0].data_dir()).unwrap();
-    clone.launch(&[]).unwrap();
-    assert_serves(&clone);
-    await_true("the clone says why it saves nothing", || {
-        clone[0]
-            .output()
-            .contains("set backup.url to another location")
-    });
-    assert!(contents(&backup) == before);
+    for keeps_inodes in [false, true] {
+        let mut clone = prepare(dir.path(), 1, &lines);
+        let (from, to) = (production[0].data_dir(), clone[0].data_dir());
+        if keeps_inodes {
+            fs::rename(from, to).unwrap();
+        } else {
+            copy_dir(from, to).unwrap();
+        }
+        clone.launch(&[]).unwrap();
+        assert_serves(&clone);
+        await_true("the clone says why it saves nothing", || {
+            clone[0]
+                .output()
+                .contains("set backup.url to another location")
+        });
+        assert!(contents(&backup) == before);
+    }
 }
