@@ -49,7 +49,6 @@ const ENSEMBLE: &[Stream] = &[
 /// Three servers whose syncs take 2 ms, as on cloud volumes.
 #[rustfmt::skip]
 const CLOUD: &[Stream] = &[
-    ("cloud-get-50x10", "read -c 50 -d 10"),
     ("cloud-read90-50x10", "read90 -c 50 -d 10"),
     ("cloud-set-50x10", "write -c 50 -d 10"),
     ("cloud-set-8x1", "write -c 8 -d 1"),

@@ -46,8 +46,6 @@ const VOLUMES: &[Line] = &[
 /// A library delays the syncs.
 #[rustfmt::skip]
 const CLOUD: &[Line] = &[
-    line(("cloud-get-50x10", PER_CPU), "Reads per CPU-second", "50 busy clients"),
-    line(("cloud-set-50x10", PER_CPU), "Writes per CPU-second", "50 busy clients"),
     line(("cloud-set-50x10", RATE), "Writes per second", "50 busy clients"),
     line(("cloud-read90-50x10", RATE), "Requests per second", "90 % reads"),
     line(("cloud-set-8x1", P50), "Write latency, median", "8 clients"),
@@ -61,6 +59,7 @@ const CLOUD: &[Line] = &[
 const LOCAL: &[Line] = &[
     line(("get-50x10", PER_CPU), "Reads per CPU-second", "one server").in_chart(),
     line(("tls-get-50x10", PER_CPU), "Reads per CPU-second", "one server, TLS"),
+    line(("ensemble-get-50x10", PER_CPU), "Reads per CPU-second", "three servers"),
     line(("set-50x10", PER_CPU), "Writes per CPU-second", "one server"),
     line(("tls-set-50x10", PER_CPU), "Writes per CPU-second", "one server, TLS"),
     line(("ensemble-set-50x10", PER_CPU), "Writes per CPU-second", "three servers"),
