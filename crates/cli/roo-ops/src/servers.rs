@@ -24,7 +24,7 @@ use roo_status::probe::{
 };
 use roo_tls::ClientTls;
 
-/// Timeout for a reply.
+/// Timeout for a reply, unless `--connect-timeout` is given.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server's name and address.
@@ -71,12 +71,13 @@ pub(crate) fn from_options(connect: &ConnectArguments) -> Result<Vec<NamedServer
 pub struct FourLetterClient(Options);
 
 impl FourLetterClient {
-    /// Creates a client with the TLS settings in the connection options.
+    /// Creates a client with the TLS settings and the timeout in the connection options.
     ///
     /// # Errors
     /// If an option is unusable.
     pub(crate) fn new(connect: &ConnectArguments) -> Result<Self, Failure> {
-        Ok(Self(connect.options()?).with_timeout(REPLY_TIMEOUT))
+        let timeout = connect.connect_timeout.unwrap_or(REPLY_TIMEOUT);
+        Ok(Self(connect.options()?).with_timeout(timeout))
     }
 
     /// Sends words in plain text.

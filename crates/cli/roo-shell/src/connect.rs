@@ -31,7 +31,7 @@ pub struct ConnectArguments {
     /// Session timeout, as 10s or 500ms [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub session_timeout: Option<Duration>,
-    /// How long to try to connect [default: 10s]
+    /// How long to try to connect [default: 10s, or 2s to ask for a server's status]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub connect_timeout: Option<Duration>,
     /// Credentials, as SCHEME:DATA, for example digest:user:password; can be repeated. Other users

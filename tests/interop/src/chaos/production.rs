@@ -129,10 +129,15 @@ impl Host {
     /// Runs a command there, as the operator.
     fn roo(&self, line: &str) -> Result<String> {
         let mut command = Command::new("nsenter");
-        command
-            .arg(&self.namespace)
-            .arg(roo_binary())
-            .args(line.split(' '));
+        command.arg(&self.namespace).arg(roo_binary());
+        if ["member", "leader", "backup save"]
+            .iter()
+            .any(|it| line.starts_with(it))
+        {
+            // All hosts and the hostile tenant share this machine's cores.
+            command.arg("--connect-timeout=30s");
+        }
+        command.args(line.split(' '));
         output_of(
             command
                 .current_dir(self.dir.join(".."))

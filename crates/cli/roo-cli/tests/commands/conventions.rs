@@ -294,3 +294,11 @@ fn checks_agree_about_an_ensemble_and_its_commands_print_json() {
         hosts
     );
 }
+
+#[test]
+fn the_connect_timeout_also_applies_to_status_requests() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let output = Output::of(roo().args(["status", "--connect-timeout=300ms", "-s", &address]));
+    assert!(output.out.contains("timed out after 300ms"), "{output:?}");
+}

@@ -33,6 +33,13 @@ impl Host {
 
     fn command(&self, line: &str) -> Command {
         let mut command = roo();
+        if ["status", "member ", "session "]
+            .iter()
+            .any(|it| line.contains(it))
+        {
+            // On a busy machine, a TLS handshake can take longer than the default.
+            command.arg("--connect-timeout=30s");
+        }
         command
             .env("ROO_DIR", self.dir())
             .current_dir(&self.home)
