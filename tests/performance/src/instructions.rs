@@ -1,5 +1,5 @@
 //! `cargo xtask instructions`: counts with callgrind how many instructions the server needs for
-//! each kind of request. Unlike times, these counts don't depend on how busy the machine is, so
+//! each kind of request. Unlike times, these counts depend little on how busy the machine is, so
 //! they show which change has made a request more expensive. `tests/performance/instructions.tsv`
 //! contains the expected counts.
 //!
