@@ -101,9 +101,14 @@ impl PeerTable {
         self.links.remove(&link);
     }
 
+    /// The server at the other end of a link; `None` once the link has ended.
+    pub fn peer(&self, link: LinkId) -> Option<ServerId> {
+        self.links.get(&link).copied()
+    }
+
     /// The name of the server at the other end of a link, for log messages.
     pub fn peer_name(&self, link: LinkId) -> String {
-        match self.links.get(&link) {
+        match self.peer(link) {
             Some(peer) => format!("server {}", peer.0),
             None => "another server".to_owned(),
         }

@@ -26,7 +26,8 @@ use crate::storage::snapshot_slices::{Slices, StateReplaced};
 /// Bytes of a snapshot sent to a learner in one message.
 const SNAPSHOT_PART_BYTES: usize = 256 * 1024;
 
-/// The most snapshots that are sent at the same time.
+/// With this many snapshots in progress, only voters get another one, since the quorum may need them.
+/// Each voter has only one link, so the total stays bounded. Java: `LearnerSyncThrottler`.
 const MAX_TRANSFERS: usize = 32;
 
 pub(crate) struct SnapshotSender {
@@ -58,7 +59,10 @@ impl SnapshotSender {
         self.threads.retain(|thread| !thread.is_finished());
         let (shared, links) = (Arc::clone(&self.shared), Arc::clone(&self.links));
         let work = move || send_snapshot(&shared, &links, link, send);
-        let started = if self.threads.len() < MAX_TRANSFERS {
+        let ensemble = &self.shared.ensemble;
+        let peer = ensemble.peers.lock().peer(link);
+        let is_voter = peer.is_some_and(|peer| ensemble.active.lock().is_voter(peer));
+        let started = if is_voter || self.threads.len() < MAX_TRANSFERS {
             spawn("transfer", work).map_err(|error| format!("cannot start a thread: {error}"))
         } else {
             Err("too many are being sent".to_owned())
@@ -66,7 +70,7 @@ impl SnapshotSender {
         match started {
             Ok(thread) => self.threads.push(thread),
             Err(why) => {
-                let learner = self.shared.ensemble.peers.lock().peer_name(link);
+                let learner = ensemble.peers.lock().peer_name(link);
                 tracing::warn!("{learner} has to wait for a snapshot: {why}; it will retry");
                 reject_learner(&self.shared, &self.links, link);
             }
@@ -189,13 +193,21 @@ mod tests {
     }
 
     #[test]
-    fn stalled_learners_delay_neither_another_learner_nor_a_snapshot_file() {
+    fn stalled_learners_delay_neither_a_voter_nor_a_snapshot_file() {
         let dir = tempfile::tempdir().unwrap();
         let server = RunningServer::for_test(dir.path());
         let mut sender = sender(&server);
         let learners = (0..100).map_while(|link| stalled_learner(&mut sender, link));
         let mut learners: Vec<_> = learners.collect();
         assert_eq!(learners.len(), MAX_TRANSFERS);
+
+        let view = &server.admin().shared.ensemble;
+        let members = "server.1=a:1\nserver.2=b:1\nserver.3=c:1:2:observer";
+        view.activate(&Arc::new(Ensemble::parse(members).unwrap()), None);
+        view.peers.lock().add_link(LinkId(102), ServerId(2));
+        view.peers.lock().add_link(LinkId(103), ServerId(3));
+        assert!(stalled_learner(&mut sender, 103).is_none());
+        learners.push(stalled_learner(&mut sender, 102).expect("voters have no limit"));
 
         let expected: Vec<_> = learners.pop().unwrap().iter().collect();
         assert!(matches!(
