@@ -100,6 +100,7 @@ pub(crate) fn keytool(dir: &Path, arguments: &str, more: &[&str]) -> Result<()> 
         "-storepass"
     };
     let mut keytool = command_line(&format!("keytool {arguments}"));
+    keytool.args(roo_testkit::apache::JVM_OPTIONS.map(|option| format!("-J{option}")));
     keytool.args(more).args([password, PASSWORD]);
     output_of(keytool.current_dir(dir)).map(drop)
 }

@@ -42,7 +42,12 @@ fn fresh_debian(dir: &Path) -> Result<()> {
         let part = archive.with_extension("part.tar");
         // The program may need this machine's version of the C library.
         let suite = output("sh", &["-c", ". /etc/os-release; echo $VERSION_CODENAME"])?;
-        let call = ["--variant=minbase", "--include=adduser,systemd", &suite];
+        let call = [
+            "--variant=minbase",
+            "--include=adduser,systemd",
+            "--dpkgopt=force-unsafe-io",
+            &suite,
+        ];
         crate::run("mmdebstrap", &[&call[..], &[text(&part)?]].concat(), &[])?;
         fs::rename(part, &archive)?;
     }

@@ -170,7 +170,9 @@ pub(crate) fn environment(create: &[&str], venv: &Path, packages: &[&str]) -> Re
     // The `pip` script contains the directory of its installation, which may have moved since.
     let python = venv.join("bin/python3");
     let mut pip = Command::new(&python);
-    output_of(pip.args(["-m", "pip", "install", "--quiet"]).args(packages))?;
+    // The tests import only a fraction of the modules.
+    pip.args(["-m", "pip", "install", "--quiet", "--no-compile"]);
+    output_of(pip.args(packages))?;
     Ok(python)
 }
 
