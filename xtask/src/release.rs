@@ -212,7 +212,8 @@ impl Release {
         }
         output(program, &["man", text(&common.join("man"))?])?;
         for name in ["LICENSE", "README.md", "CHANGELOG.md"] {
-            fs::copy(root().join(name), common.join(name))?;
+            let content = fs::read_to_string(root().join(name))?;
+            fs::write(common.join(name), tag::absolute_links(&content))?;
         }
         libraries::write(self, &common)
     }

@@ -61,8 +61,7 @@ fn github(dir: &Path) -> Result<()> {
     };
     if output("gh", &["release", "view", &name]).is_err() {
         let changelog = fs::read_to_string(root().join("CHANGELOG.md"))?;
-        let pages = format!("]({}/blob/{name}/docs/", env!("CARGO_PKG_REPOSITORY"));
-        let notes = tag::notes(&changelog, VERSION)?.replace("](docs/", &pages);
+        let notes = tag::absolute_links(tag::notes(&changelog, VERSION)?);
         let file = root().join("target/release-notes.md");
         fs::write(&file, notes)?;
         let title = format!("--title=RooKeeper {VERSION}");

@@ -66,6 +66,27 @@ pub(super) fn notes<'c>(changelog: &'c str, version: &str) -> Result<&'c str> {
     Ok(text.trim())
 }
 
+/// Points the relative links of a page in the repository's root to this version's tag, so that they
+/// work outside a clone.
+pub(super) fn absolute_links(markdown: &str) -> String {
+    let mut pieces = markdown.split("](");
+    let mut result = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let target = piece.split(')').next().unwrap_or_default();
+        let is_picture = result
+            .rsplit('[')
+            .nth(1)
+            .is_some_and(|it| it.ends_with('!'));
+        result += "](";
+        if !target.starts_with('#') && !target.contains(':') {
+            let view = if is_picture { "raw" } else { "blob" };
+            result += &format!("{}/{view}/v{VERSION}/", env!("CARGO_PKG_REPOSITORY"));
+        }
+        result += piece;
+    }
+    result
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,6 +95,15 @@ mod tests {
     fn every_package_has_the_version_of_the_workspace() {
         assert_eq!(other_versions(VERSION).unwrap(), [""; 0]);
         assert_eq!(other_versions("0.0.1").unwrap().len(), VERSIONS.len() + 1);
+    }
+
+    #[test]
+    fn only_relative_links_are_rewritten() {
+        let (kept, base) = ("[a](#top) [b](https://b/)", env!("CARGO_PKG_REPOSITORY"));
+        assert_eq!(
+            absolute_links(&format!("![c](c.svg) [d](d.md#e): {kept}")),
+            format!("![c]({base}/raw/v{VERSION}/c.svg) [d]({base}/blob/v{VERSION}/d.md#e): {kept}")
+        );
     }
 
     #[test]
