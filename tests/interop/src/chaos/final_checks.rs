@@ -64,7 +64,7 @@ pub(super) fn verify(cluster: &Cluster, context: &Context, random: &mut Random) 
             Some(first) => same(first, &tree).context(name)?,
         }
     }
-    digests::agree(&cluster.addresses())?;
+    digests::agree(&cluster.addresses(), 0)?;
     Ok(first.map_or(0, |tree| tree.len()))
 }
 

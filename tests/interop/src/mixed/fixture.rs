@@ -11,6 +11,7 @@ use roo_testkit::writers::{OUTAGE_WAIT, SessionMode, Writers};
 
 use super::identities::USER;
 use super::{Parameters, logs, trees};
+use crate::digests;
 use crate::scenario::{ReportDetail, step};
 
 /// Lines of every zoo.cfg. Learners get the log unless it's larger than a snapshot.
@@ -62,14 +63,26 @@ impl Fixture {
     /// moment when a server got a snapshot during writes, but a real difference would last.
     fn check_digests(&self) -> Result<()> {
         let before = logs::wrong_digests(&self.cluster);
-        let path = "/digests";
-        let mut session = self.open(0)?;
-        session.create(path, b"")?;
-        session.close()?;
-        self.await_node(path, true)?;
+        let since = self.record_digest(self.open(0)?, "/digests")?;
+        digests::agree(&self.cluster.addresses(), since)?;
         let after = logs::wrong_digests(&self.cluster);
         ensure!(before == after, "more wrong digests: {before:?}, {after:?}");
         Ok(())
+    }
+
+    /// Creates a node and changes it until all servers have recorded another digest. Returns the zxid
+    /// of the first change.
+    pub(super) fn record_digest(&self, mut session: Session, path: &str) -> Result<i64> {
+        /// Java: `DataTree.DIGEST_LOG_INTERVAL`.
+        const INTERVAL: i64 = 128;
+        session.create(path, b"")?;
+        let first = session.set(path, b"")?;
+        while session.set(path, b"")? / INTERVAL == first / INTERVAL {}
+        let end = format!("{path}/end");
+        session.create(&end, b"")?;
+        session.close()?;
+        self.await_node(&end, true)?;
+        Ok(first)
     }
 
     /// Runs one step and prints how long it took.

@@ -27,7 +27,10 @@ const LOSSES: &[&str] = &[
 
 /// What Apache's servers say when they load transactions that they have logged twice, because they
 /// lost their leader while they caught up. Their digests of these transactions are wrong.
-pub(super) const APPLIED_TWICE: &str = "(next log) for type";
+const APPLIED_TWICE: &str = "(next log) for type";
+
+/// Apache's snapshots already contain some of the transactions that arrive during their transfer.
+const FUZZY_SNAPSHOT: &str = "First digest mismatch on txn";
 
 /// Errors that Apache's servers also log without others among them, after faults.
 const USUAL: &[&str] = &[
@@ -35,8 +38,7 @@ const USUAL: &[&str] = &[
     "Unhandled scenario for peer sid",
     // The old leader has proposed more than the server that a reconfiguration makes the leader.
     "Follower is ahead of the leader",
-    // A snapshot already contains some of the transactions that arrive during its transfer.
-    "First digest mismatch on txn",
+    FUZZY_SNAPSHOT,
     APPLIED_TWICE,
     // The server was killed while it wrote to its log.
     "Last transaction was partial",
@@ -44,6 +46,14 @@ const USUAL: &[&str] = &[
 
 /// Lines of a complaint that are shown.
 const SHOWN: usize = 4;
+
+/// Whether a server may have applied transactions that its tree already contained. Both kinds of
+/// server then record digests that match no other server's.
+pub(super) fn may_have_applied_twice(member: &Member) -> bool {
+    let log = member.output();
+    let signs = [APPLIED_TWICE, FUZZY_SNAPSHOT, "snapshot is installed"];
+    signs.iter().any(|sign| log.contains(sign))
+}
 
 /// Checks that no server has logged an error. Returns how many lost connections were logged as
 /// errors; there may be some if servers were killed.

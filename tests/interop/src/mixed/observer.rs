@@ -55,7 +55,9 @@ pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
     println!("ok the observer has saved a backup");
     let mut all = fixture.cluster.addresses();
     all.push(observer.server.address);
-    digests::agree(&all)
+    // Earlier digests may be those of a fuzzy snapshot.
+    let since = fixture.record_digest(observer.open()?, "/observed-digests")?;
+    digests::agree(&all, since)
 }
 
 impl Observer {

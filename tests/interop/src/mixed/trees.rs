@@ -12,7 +12,7 @@ use roo_testkit::wait::Wait;
 use roo_testkit::wire::{self, Client, ConnectRequest, Decoder, Encoder, Reply, Stat, op};
 
 use super::identities::USER;
-use super::logs::APPLIED_TWICE;
+use super::logs;
 use crate::digests;
 
 /// How long servers may take to apply the last transactions.
@@ -39,8 +39,8 @@ pub(super) fn await_equal(cluster: &Cluster) -> Result<usize> {
         Ok(sessions(&four_letter_word(server, "dump")?))
     })?;
     let members = cluster.members.iter();
-    let exact = members.filter(|member| !member.output().contains(APPLIED_TWICE));
-    digests::agree(&exact.map(Member::address).collect::<Vec<_>>())?;
+    let exact = members.filter(|member| !logs::may_have_applied_twice(member));
+    digests::agree(&exact.map(Member::address).collect::<Vec<_>>(), 0)?;
     Ok(nodes.first().map_or(0, |(_, nodes)| nodes.len()))
 }
 
