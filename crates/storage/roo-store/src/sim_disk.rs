@@ -34,6 +34,8 @@ struct Inode {
     pending: Vec<Change>,
     /// The offset of a sector that can't be read.
     bad_sector: Option<usize>,
+    /// Each open file holds a clone.
+    handle: Arc<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -158,6 +160,8 @@ struct DiskState {
     durable_names: BTreeMap<PathBuf, usize>,
     /// The changes that lead from `durable_names` to `names`, in order.
     name_changes: Vec<NameChange>,
+    /// Removed inodes whose memory hasn't been freed yet.
+    removed: Vec<usize>,
     dirs: Vec<PathBuf>,
     /// The number of writes, syncs, renames and removals so far.
     steps: u64,
@@ -382,6 +386,22 @@ impl DiskState {
         for change in self.name_changes.extract_if(.., |change| change.is_in(dir)) {
             change.apply(&mut self.durable_names);
         }
+        self.free_removed();
+    }
+
+    /// Frees the removed files that are closed and that no crash can bring back. A long simulation
+    /// purges gigabytes of snapshots.
+    fn free_removed(&mut self) {
+        self.removed.retain(|index| {
+            let added = self.name_changes.iter().filter_map(|it| it.added.as_ref());
+            let mut named = self.durable_names.values().chain(added.map(|it| &it.1));
+            let inode = &mut self.inodes[*index];
+            let is_needed = Arc::strong_count(&inode.handle) > 1 || named.any(|it| it == index);
+            if !is_needed {
+                (inode.content, inode.durable) = (Vec::new(), Vec::new());
+            }
+            is_needed
+        });
     }
 
     /// Makes the first `count` unsynced name changes durable, and undoes the others.
@@ -455,6 +475,7 @@ impl Disk for SimDisk {
         Ok(Box::new(SimFile {
             disk: self.clone(),
             inode,
+            _handle: Arc::clone(&state.inodes[inode].handle),
             block: (mode == OpenMode::CreateDirect).then_some(BLOCK),
         }))
     }
@@ -470,9 +491,8 @@ impl Disk for SimDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.step()?;
-        if !state.names.contains_key(path) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
+        let inode = *state.names.get(path).ok_or(io::ErrorKind::NotFound)?;
+        state.removed.push(inode);
         state.rename(Some(path.to_path_buf()), None);
         Ok(())
     }
@@ -545,6 +565,7 @@ const BLOCK: usize = 512;
 struct SimFile {
     disk: SimDisk,
     inode: usize,
+    _handle: Arc<()>,
     block: Option<usize>,
 }
 
@@ -632,5 +653,29 @@ impl DiskFile for SimFile {
             inode.sync();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_file_is_freed_once_nothing_can_read_it() {
+        let (dir, path) = (Path::new("/a"), Path::new("/a/b"));
+        for is_open in [false, true] {
+            let disk = SimDisk::new();
+            let bytes_after_sync = |dir: &Path| {
+                disk.sync_dir(dir).unwrap();
+                disk.state().inodes[0].durable.len()
+            };
+            disk.replace(path, Some(b"data"));
+            let file = is_open.then(|| disk.open(path, OpenMode::Read).unwrap());
+            disk.remove(path).unwrap();
+            assert_eq!(bytes_after_sync(Path::new("/other")), 4);
+            assert_eq!(bytes_after_sync(dir) == 4, is_open);
+            drop(file);
+            assert_eq!(bytes_after_sync(dir), 0);
+        }
     }
 }
