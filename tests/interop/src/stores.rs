@@ -35,12 +35,42 @@ pub(crate) fn run() -> Result<()> {
     for trust in &trusts {
         connect(&keys[0], trust).with_context(|| trust.display().to_string())?;
     }
+    pss_keys(&dir)?;
     println!(
         "{} key stores and {} trust stores work",
         keys.len(),
         trusts.len()
     );
     Ok(())
+}
+
+/// Servers and CAs may have RSA-PSS keys, with or without restrictions.
+fn pss_keys(dir: &Path) -> Result<()> {
+    let new = "req -x509 -nodes -newkey rsa-pss -sigopt rsa_pss_saltlen:digest";
+    let restricted = "-sha384 -pkeyopt rsa_pss_keygen_md:sha384 \
+                      -pkeyopt rsa_pss_keygen_mgf1_md:sha384 -pkeyopt rsa_pss_keygen_saltlen:48";
+    let server = dir.join("pss.pem");
+    for options in ["-sha256", restricted] {
+        let create = |name: &str, more: &str| {
+            openssl(
+                dir,
+                &format!("{new} {options} -keyout {name}.pem -out {name}.pem {more}"),
+            )
+        };
+        create("pss-ca", "-subj /CN=ca")?;
+        create("pss-other", "-subj /CN=ca")?;
+        create("pss", "-subj /CN=localhost -CA pss-ca.pem")?;
+        connect(&server, &dir.join("pss-ca.pem")).context(options)?;
+        let error = connect(&server, &dir.join("pss-other.pem")).err();
+        let error = error.context("another CA's certificate was accepted")?;
+        ensure!(error.to_string().contains("BadSignature"), "{error}");
+    }
+    keytool(
+        dir,
+        "-genkeypair -keyalg RSASSA-PSS -keysize 2048 -dname CN=localhost -keystore pss.p12",
+        &[],
+    )?;
+    connect(&dir.join("pss.p12"), &dir.join("pss.p12"))
 }
 
 fn key_stores(dir: &Path) -> Result<Vec<PathBuf>> {

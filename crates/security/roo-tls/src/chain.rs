@@ -27,8 +27,9 @@ pub(crate) fn verify(
     now: UnixTime,
 ) -> Result<(), CertificateError> {
     let parsed = parse(leaf).map_err(|_| CertificateError::BadEncoding)?;
-    let is_pss_client = side == Side::Client && pss::is_usable(parsed.public_key());
-    if !is_pss_client && let Some(problem) = key_problem(&parsed, algorithms) {
+    if !pss::is_usable(parsed.public_key())
+        && let Some(problem) = key_problem(&parsed, algorithms)
+    {
         return Err(custom_error(format!("it has {problem}")));
     }
     if trust.pinned.iter().any(|pinned| pinned == leaf) {
@@ -46,9 +47,8 @@ pub(crate) fn verify(
         }
     }
     let chain = &chain[..];
-    let verifiers = algorithms.iter();
-    let verifiers: Vec<_> = verifiers
-        .map(|&algorithm| OriginalVerifier { algorithm, chain })
+    let verifiers: Vec<_> = pss::with_ca_algorithms(algorithms)
+        .map(|algorithm| OriginalVerifier { algorithm, chain })
         .collect();
     let certificates: Vec<_> = chain.iter().map(|it| it.certificate.clone()).collect();
     // webpki's errors can't carry our reasons.

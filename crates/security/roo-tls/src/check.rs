@@ -4,17 +4,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
 
-use crate::certificate::parse;
+use crate::certificate::{is_authority, parse};
 use crate::error::{TlsError, Warning};
 use crate::files::Files;
 use crate::names::names;
-use crate::refusal::explain;
+use crate::refusal::{explain, key_problem};
 use crate::settings::{Side, TlsSettings};
 use crate::subject::subject;
 use crate::trust::Trust;
-use crate::{chain, store};
+use crate::{chain, pss, store};
 
 /// Whether a TLS handshake would accept a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,16 +81,29 @@ pub fn unsupported_certificates(settings: &TlsSettings) -> Result<Vec<String>, T
             .flat_map(|it| &it.certificates)
             .chain(&store.trusted)
         {
-            if parse(certificate)
-                .is_ok_and(|it| it.public_key().algorithm.algorithm == OID_PKCS1_RSASSAPSS)
-            {
-                found.push(format!("{} has an RSA-PSS key", subject(certificate)?));
+            if let Some(problem) = unsupported_property(certificate) {
+                found.push(format!("{} has {problem}", subject(certificate)?));
             }
         }
     }
     found.sort();
     found.dedup();
     Ok(found)
+}
+
+fn unsupported_property(certificate: &CertificateDer<'_>) -> Option<String> {
+    // Nobody verifies a root's own signature, but it shows how that CA signs.
+    if pss::has_unsupported_signature(certificate) {
+        return Some("an RSA-PSS signature with an unsupported hash or salt length".into());
+    }
+    let parsed = parse(certificate).ok()?;
+    if !is_authority(&parsed) && pss::is_usable(parsed.public_key()) {
+        return None;
+    }
+    key_problem(
+        &parsed,
+        default_provider().signature_verification_algorithms.all,
+    )
 }
 
 /// The first certificate that hasn't issued another one.

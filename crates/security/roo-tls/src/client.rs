@@ -54,6 +54,10 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
         .and_then(|it| it.key.cert.first().cloned());
     let mut config = match identity {
         Some(identity) => {
+            // Clients offer both versions by default, and servers choose the newer one.
+            if !offer.versions.contains(&&TLS13) {
+                identity.check_tls12()?;
+            }
             if !identity.is_usable_by(Side::Client) {
                 let text = "the certificate isn't valid for clients, so servers that ask for one \
                             will refuse it; name one with the extended key usage clientAuth in \

@@ -3,10 +3,14 @@
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
+use x509_parser::prelude::FromDer;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
 use crate::certificate::{expires_at, is_usable_by, parse};
 use crate::error::{TlsError, Warning};
 use crate::files::StoreFile;
+use crate::pss;
+use crate::refusal::KEY_REMEDY;
 use crate::reload::Expiry;
 use crate::settings::Side;
 use crate::store::{self, KeyEntry};
@@ -26,6 +30,18 @@ impl Identity {
     pub(crate) fn is_usable_by(&self, side: Side) -> bool {
         let leaf = self.key.cert.first().and_then(|leaf| parse(leaf).ok());
         leaf.is_none_or(|leaf| is_usable_by(&leaf, side))
+    }
+
+    /// Fails if the key can't sign handshakes of TLS 1.2.
+    pub(crate) fn check_tls12(&self) -> Result<(), TlsError> {
+        let leaf = self.key.cert.first().and_then(|leaf| parse(leaf).ok());
+        if leaf.is_some_and(|leaf| pss::is_pss(leaf.public_key())) {
+            let text = "an RSA-PSS key only works with TLS 1.3. Set protocol and enabledProtocols \
+                        with the same prefix to TLSv1.3, also on Apache ZooKeeper's servers, or \
+                        use an ordinary RSA key";
+            return Err(TlsError::new(self.expiry.key, text));
+        }
+        Ok(())
     }
 }
 
@@ -66,18 +82,20 @@ fn build_certified_key(
 ) -> Result<(CertifiedKey, Expiry), String> {
     let key = provider
         .key_provider
-        .load_private_key(entry.key.clone_key())
-        .map_err(|error| format!("its private key isn't supported: {error}"))?;
+        .load_private_key(pss::inner_key(&entry.key).unwrap_or_else(|| entry.key.clone_key()))
+        .map_err(|error| format!("its private key isn't supported: {error}; {KEY_REMEDY}"))?;
     let public = key
         .public_key()
         .ok_or("its private key has no public key")?;
+    let (_, public) =
+        SubjectPublicKeyInfo::from_der(&public).or(Err("its public key is malformed"))?;
     let mut candidates = Vec::new();
     for certificate in &entry.certificates {
         candidates.push((certificate, parse(certificate)?));
     }
     let leaf = candidates
         .iter()
-        .find(|(_, parsed)| parsed.public_key().raw == public.as_ref())
+        .find(|(_, parsed)| parsed.public_key().subject_public_key == public.subject_public_key)
         .ok_or("none of its certificates matches its private key")?;
     let mut chain = vec![leaf];
     // Leave out the self-signed root: a peer that trusts it already has it.
@@ -102,5 +120,6 @@ fn build_certified_key(
         .iter()
         .map(|(der, _)| CertificateDer::clone(der))
         .collect();
+    let key = pss::adapt(key, leaf.1.public_key())?;
     Ok((CertifiedKey::new(chain, key), expiry))
 }

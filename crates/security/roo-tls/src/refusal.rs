@@ -7,16 +7,21 @@ use std::sync::Arc;
 use rustls::{CertificateError, OtherError};
 use webpki::Error;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::public_key::PublicKey;
+use x509_parser::oid_registry::OID_PKCS1_RSAENCRYPTION;
+use x509_parser::prelude::FromDer;
+use x509_parser::public_key::RSAPublicKey;
 use x509_parser::x509::X509Version;
 
 use crate::certificate::{is_usable_by, parse};
 use crate::der::take;
 use crate::normalize::{Position, is_dropped};
+use crate::pss;
 use crate::settings::Side;
 use crate::trust::{Algorithms, Trust, VERSION_1_REMEDY};
 
 pub(crate) const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
+pub(crate) const KEY_REMEDY: &str =
+    "use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
 
 /// The extensions that webpki understands: key usage, alternative names, basic constraints, name
 /// constraints, distribution points and extended key usage.
@@ -83,19 +88,25 @@ pub fn explain(problem: &CertificateError) -> String {
 
 /// Describes the public key of a certificate, if it can't be used.
 pub(crate) fn key_problem(parsed: &X509Certificate<'_>, algorithms: Algorithms) -> Option<String> {
-    const REMEDY: &str = "use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
     let key = parsed.public_key();
     let mut raw = key.raw;
     let kind = take(&mut raw).and_then(|(_, mut content)| take(&mut content));
     let kind = kind.map_or(&[][..], |(_, kind)| kind);
-    let mut supported = algorithms.iter().map(|it| it.public_key_alg_id());
+    let mut supported = pss::with_ca_algorithms(algorithms).map(|it| it.public_key_alg_id());
     if !supported.any(|supported| supported.as_ref() == kind) {
-        return Some(format!("a type of key that isn't supported; {REMEDY}"));
-    }
-    match key.parsed() {
-        Ok(PublicKey::RSA(key)) if !RSA_BITS.contains(&key.key_size()) => {
-            Some(format!("an RSA key with {} bits; {REMEDY}", key.key_size()))
+        if pss::is_pss(key) {
+            return Some(
+                "an RSA-PSS key with unsupported restrictions; create one without any".into(),
+            );
         }
+        return Some(format!("a type of key that isn't supported; {KEY_REMEDY}"));
+    }
+    let is_rsa = key.algorithm.algorithm == OID_PKCS1_RSAENCRYPTION || pss::is_pss(key);
+    match RSAPublicKey::from_der(&key.subject_public_key.data) {
+        Ok((_, key)) if is_rsa && !RSA_BITS.contains(&key.key_size()) => Some(format!(
+            "an RSA key with {} bits; {KEY_REMEDY}",
+            key.key_size()
+        )),
         _ => None,
     }
 }
@@ -199,7 +210,8 @@ fn describe_webpki_error(error: &Error) -> String {
     let text = match error {
         Error::UnsupportedSignatureAlgorithmContext(_) => {
             "its chain is signed with an algorithm that isn't supported, such as SHA-1 or DSA; \
-             have it signed with SHA-256, SHA-384 or SHA-512, and RSA, ECDSA or Ed25519"
+             have it signed with SHA-256, SHA-384 or SHA-512, and RSA, ECDSA or Ed25519. With \
+             RSA-PSS, the salt must be as long as the hash"
         }
         Error::RequiredEkuNotFoundContext(_) => {
             "the extended key usage of an intermediate CA doesn't allow this; use a CA that has \

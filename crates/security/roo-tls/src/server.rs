@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 
 use crate::error::{TlsError, Warning};
 use crate::files::Files;
@@ -40,6 +40,9 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
         let text = "the certificate is only valid for clients, so clients will refuse this server; \
                     use one whose extended key usage includes serverAuth";
         warnings.push(Warning::new("keyStore.location", text));
+    }
+    if offer.versions.contains(&&TLS12) {
+        identity.check_tls12()?;
     }
     if settings.allows_reverse_lookup && settings.checks_client_names {
         // Compat: C-166 no reverse DNS lookups: the owner of an address can make them return any

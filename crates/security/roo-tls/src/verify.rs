@@ -19,6 +19,12 @@ use crate::{chain, pss};
 /// public key to rustls, which would refuse some certificates that [`chain::verify`] accepts.
 macro_rules! check_signatures {
     () => {
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            let mut schemes = self.algorithms.supported_schemes();
+            schemes.extend(pss::schemes());
+            schemes
+        }
+
         fn verify_tls12_signature(
             &self,
             message: &[u8],
@@ -115,12 +121,6 @@ impl ClientCertVerifier for ClientVerifier {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = self.algorithms.supported_schemes();
-        schemes.extend(pss::schemes());
-        schemes
-    }
-
     check_signatures!();
 }
 
@@ -176,10 +176,6 @@ impl ServerCertVerifier for ServerVerifier {
         )?;
         self.verify_name(end_entity, server_name)?;
         Ok(ServerCertVerified::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
     }
 
     check_signatures!();

@@ -1,52 +1,33 @@
-//! Clients with RSA-PSS keys.
+//! Clients and servers with RSA-PSS keys.
 
 use rcgen::KeyPair;
 use rustls::SignatureScheme::{RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512};
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
-use rustls::sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey};
-use rustls::{SignatureAlgorithm, SignatureScheme};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::chains::{refused, rewrite};
 use super::kinds::{PUBLIC_KEY, checked};
 use super::*;
 use crate::der::{INTEGER, SEQUENCE, wrap};
+use crate::pss::{PssKey, PssSigner};
 
 const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
 const PSS: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a";
 const MGF1: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x08";
 const SHA256: &[u8] = b"\x30\x0b\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x01";
 
-/// Signs with one scheme and names another, because rustls can't sign with RSA-PSS keys.
-#[derive(Clone, Debug)]
-struct Relabeled {
-    signer: Arc<dyn Signer>,
-    label: SignatureScheme,
-}
-
-impl SigningKey for Relabeled {
-    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        assert!(offered.contains(&self.label));
-        Some(Box::new(self.clone()))
-    }
-
-    fn algorithm(&self) -> SignatureAlgorithm {
-        SignatureAlgorithm::RSA
-    }
-}
-
-impl Signer for Relabeled {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        self.signer.sign(message)
-    }
-
-    fn scheme(&self) -> SignatureScheme {
-        self.label
-    }
-}
-
 fn with_key(pki: &Pki, kind: &[u8], key: &[u8]) -> IssuedCertificate {
-    rewrite(&pki.client("alice"), Some(&pki.authority.key()), |fields| {
+    replace_key(pki, &pki.client("alice"), kind, key)
+}
+
+fn replace_key(
+    pki: &Pki,
+    issued: &IssuedCertificate,
+    kind: &[u8],
+    key: &[u8],
+) -> IssuedCertificate {
+    rewrite(issued, Some(&pki.authority.key()), |fields| {
         fields[PUBLIC_KEY].1 = [wrap(SEQUENCE, &[kind]), wrap(0x03, &[&[0], key])].concat();
     })
 }
@@ -75,10 +56,10 @@ fn a_client_may_sign_only_as_its_key_allows() {
     ] {
         let issued = with_key(&pki, kind, pair.public_key_raw());
 
-        let signer = Relabeled {
+        let signer = PssKey(vec![PssSigner {
             signer: key.choose_scheme(&[scheme]).unwrap().into(),
-            label: code.into(),
-        };
+            scheme: code.into(),
+        }]);
         let own = CertifiedKey::new(vec![certificate(&issued.certificates)], Arc::new(signer));
         let client = client(TlsSettings {
             protocol: Some("TLSv1.3".into()),
@@ -87,7 +68,40 @@ fn a_client_may_sign_only_as_its_key_allows() {
         let mut config = ClientConfig::clone(&client.config());
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
         let error = connect(server.config(), Arc::new(config), "localhost").err();
+        assert_ne!(error, Some(Error::NoCertificatesPresented));
         assert_eq!(error.is_none(), is_accepted, "{code:x} {error:?}");
+    }
+}
+
+#[test]
+fn both_sides_may_have_such_a_key_unless_it_can_never_sign() {
+    let pki = Pki::new();
+    let pair = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+    let settings = |kind: &[u8], protocol: &str| {
+        let own = pki.authority.server(&["localhost"], valid()).unwrap();
+        let own = replace_key(&pki, &own, kind, pair.public_key_raw());
+        TlsSettings {
+            key_store: pki.store("pss.pem", pair.serialize_pem() + &own.certificates),
+            protocol: Some(protocol.into()),
+            ..pki.server_settings()
+        }
+    };
+    assert!(ServerTls::load(settings(PSS, "TLS")).is_err());
+    let server = server(settings(PSS, "TLSv1.3"));
+    handshake(&server, &client(settings(PSS, "TLS")), "localhost").unwrap();
+
+    let only_sha1 = [PSS, &[SEQUENCE, 0]].concat();
+    for (kind, protocol, reason) in [
+        (PSS, "TLSv1.2", "TLS 1.3"),
+        (&only_sha1[..], "TLS", "restrictions"),
+    ] {
+        let settings = settings(kind, protocol);
+        for error in [
+            ServerTls::load(settings.clone()).err(),
+            ClientTls::load(settings).err(),
+        ] {
+            assert!(error.unwrap().to_string().contains(reason));
+        }
     }
 }
 
@@ -106,5 +120,6 @@ fn a_short_key_is_refused_and_reported() {
         ..TlsSettings::default()
     };
     let found = crate::unsupported_certificates(&settings).unwrap();
-    assert_eq!(found, ["CN=alice has an RSA-PSS key"]);
+    assert_eq!(found.len(), 1);
+    assert!(found[0].starts_with("CN=alice has an RSA key with 1024 bits;"));
 }

@@ -7,7 +7,8 @@ use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerInco
 pub(super) fn explain(error: &Error, trust_store: &str) -> String {
     let text = match error {
         Error::NoCertificatesPresented => {
-            "it presented no certificate; give the client one, or set ssl.clientAuth=want"
+            "it presented no certificate; give the client one that `roo cert check` accepts (an \
+             RSA-PSS key also needs TLS 1.3), or set ssl.clientAuth=want"
         }
         Error::InvalidCertificate(problem) => {
             return explain_certificate_error(problem, trust_store);
