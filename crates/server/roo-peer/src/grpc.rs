@@ -33,8 +33,8 @@ use tokio_stream::Stream;
 use crate::limits::BATCH_BYTES;
 use crate::transport::Shared;
 
-/// Maximum size of an HTTP/2 frame. Heartbeat and keep-alive timeouts are only reset by complete
-/// frames, so a frame must be small enough to arrive quickly on a slow network.
+/// Maximum size of an HTTP/2 frame. The keep-alive timeout is only reset by complete frames,
+/// so a frame must be small enough to arrive quickly on a slow network.
 const HTTP_FRAME_BYTES: u32 = 16 << 10;
 
 /// The frames that the other side sends.

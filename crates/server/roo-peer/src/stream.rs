@@ -57,7 +57,58 @@ pub(crate) use writes_through;
 const PEEKED_BYTES: usize = 64;
 
 /// A connection between servers: plain TCP (`Left`) or TLS (`Right`).
-pub(crate) type PeerStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub(crate) type PeerStream = Either<Socket, Box<TlsStream<Socket>>>;
+
+/// The smallest read that counts as part of a message. That's less than a full TCP segment, and more
+/// than HTTP/2's pings, which even a server whose replication is stuck keeps sending.
+const MIN_PROGRESS_BYTES: usize = 256;
+
+/// A socket that can report progress. The layers above it only deliver complete TLS records and
+/// HTTP/2 frames, which can take longer than the heartbeat timeout on a slow network.
+pub(crate) struct Socket<S = TcpStream> {
+    pub(crate) stream: S,
+    on_progress: Option<Box<dyn FnMut() + Send + Sync>>,
+}
+
+impl<S> Socket<S> {
+    pub(crate) const fn new(stream: S) -> Self {
+        Self {
+            stream,
+            on_progress: None,
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if let Some(on_progress) = &mut self.on_progress
+            && buffer.filled().len() - before >= MIN_PROGRESS_BYTES
+        {
+            on_progress();
+        }
+        result
+    }
+}
+
+writes_through!(Socket);
+
+/// Makes a stream's socket report its progress from now on.
+pub(crate) fn report_progress(
+    stream: &mut PeerStream,
+    on_progress: impl FnMut() + Send + Sync + 'static,
+) {
+    let socket = match stream {
+        Either::Left(socket) => socket,
+        Either::Right(tls) => tls.get_mut().0,
+    };
+    socket.on_progress = Some(Box::new(on_progress));
+}
 
 /// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +141,7 @@ pub(crate) async fn read_until<T>(
 #[derive(Debug)]
 pub(crate) struct PeekedStream<S> {
     peeked: BytesMut,
-    stream: S,
+    pub(crate) stream: S,
 }
 
 impl<S: AsyncRead + Unpin> PeekedStream<S> {

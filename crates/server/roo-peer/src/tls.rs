@@ -27,7 +27,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use crate::events::RefusalReason;
 use crate::limits::{FLUSH_TIMEOUT, UNIDENTIFIED_BYTES};
 use crate::refusal::Refusal;
-use crate::stream::PeerStream;
+use crate::stream::{PeerStream, Socket};
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -128,7 +128,7 @@ impl PeerTls {
         endpoint: &str,
     ) -> Result<SecuredStream, BoxError> {
         if self.encryption == Encryption::Accepted {
-            return Ok((PeerStream::Left(stream), None));
+            return Ok((PeerStream::Left(Socket::new(stream)), None));
         }
         let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
         // The name is only used for SNI. Host names are verified below.
@@ -137,7 +137,9 @@ impl PeerTls {
             Err(_) => ServerName::from(stream.peer_addr()?.ip()),
         };
         let client = Arc::clone(&self.credentials.read().client);
-        let connected = TlsConnector::from(client).connect(name, stream).await;
+        let connected = TlsConnector::from(client)
+            .connect(name, Socket::new(stream))
+            .await;
         let stream = connected.map_err(|error| match as_tls_error(&error) {
             Some(tls) => BoxError::from(outbound_refusal(to, endpoint, tls)),
             None => error.into(),
@@ -170,14 +172,16 @@ impl PeerTls {
         }
         if first != [HANDSHAKE] {
             if self.encryption != Encryption::Required {
-                return Ok((PeerStream::Left(stream), None));
+                return Ok((PeerStream::Left(Socket::new(stream)), None));
             }
             // The socket is new, so its buffer has room; a broken one needs no answer.
             let _ = stream.try_write(&REQUIRES_TLS);
             return Err((plaintext_refusal(from).into(), Some(stream)));
         }
         let server = Arc::clone(&self.credentials.read().server);
-        let accept = TlsAcceptor::from(server).accept(stream).into_fallible();
+        let accept = TlsAcceptor::from(server)
+            .accept(Socket::new(stream))
+            .into_fallible();
         // Dropping the `JoinSet` aborts the handshake if this future is cancelled.
         let mut handshake = JoinSet::new();
         handshake.spawn_on(accept, thread);
@@ -187,7 +191,7 @@ impl PeerTls {
                 let peer = peer_of(&stream).map_err(|error| (error, None))?;
                 Ok((PeerStream::Right(Box::new(stream)), Some(peer)))
             }
-            Some(Ok(Err((error, stream)))) => match as_tls_error(&error) {
+            Some(Ok(Err((error, Socket { stream, .. })))) => match as_tls_error(&error) {
                 Some(tls) => Err((inbound_refusal(from, tls).into(), Some(stream))),
                 None => Err((error.into(), Some(stream))),
             },
@@ -226,7 +230,7 @@ impl PeerTls {
 }
 
 /// What TLS knows about the other side.
-fn peer_of(stream: &TlsStream<TcpStream>) -> Result<TlsPeer, BoxError> {
+fn peer_of(stream: &TlsStream<Socket>) -> Result<TlsPeer, BoxError> {
     let binding = Binding::default();
     let binding = match stream {
         TlsStream::Client(stream) => {

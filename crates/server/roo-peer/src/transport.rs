@@ -45,7 +45,7 @@ use crate::limits::LEADER_REDIAL_DELAY;
 use crate::parameters::Parameters;
 use crate::refusal::RefusalLog;
 use crate::secret::SecretPolicy;
-use crate::stream::PeerStream;
+use crate::stream::{PeerStream, Socket};
 use crate::tls::{BoxError, PeerTls, SecuredStream};
 
 /// State shared by all tasks.
@@ -158,7 +158,7 @@ impl Shared {
     ) -> Result<SecuredStream, BoxError> {
         match &self.tls {
             Some(tls) => tls.rules.connect(stream, peer, endpoint).await,
-            None => Ok((PeerStream::Left(stream), None)),
+            None => Ok((PeerStream::Left(Socket::new(stream)), None)),
         }
     }
 }

@@ -34,7 +34,7 @@ use crate::events::RefusalReason;
 use crate::limits::{FLUSH_TIMEOUT, HEADER_BYTES, MAX_RESETS, UNIDENTIFIED_BYTES, WINDOW_BYTES};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, Side};
-use crate::stream::{PeekedStream, PeerStream, Purpose};
+use crate::stream::{PeekedStream, PeerStream, Purpose, report_progress};
 use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
 use crate::transport::instances::{Claim, Direction};
@@ -51,11 +51,13 @@ type HandshakeSender = mpsc::Sender<GateStep<Result<pb::Frame, Status>>>;
 /// Serves the single stream of a connection.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
-    stream: PeekedStream<PeerStream>,
+    mut stream: PeekedStream<PeerStream>,
     caller: Caller,
     inbound: Inbound,
 ) {
     let reporter = shared.registry.reporter(None);
+    let mut socket_reporter = reporter.clone();
+    report_progress(&mut stream.stream, move || socket_reporter.on_bytes());
     let acceptor = Acceptor {
         reporter: reporter.clone(),
         shared: Arc::clone(&shared),

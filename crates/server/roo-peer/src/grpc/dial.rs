@@ -37,7 +37,7 @@ use crate::limits::{FLUSH_TIMEOUT, WINDOW_BYTES};
 use crate::login::{self, OwnLogin, Protocol};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, SecretPolicy, Side};
-use crate::stream::{PeerStream, Purpose};
+use crate::stream::{PeerStream, Purpose, report_progress};
 use crate::tls::{self, Binding, BoxError};
 use crate::transport::dial::{DialError, begin_login, connect};
 use crate::transport::instances::{Direction, InstanceId};
@@ -107,7 +107,9 @@ async fn open(
     let _ = steps.try_send(GateStep::Send(Box::new(encode::hello(&hello))));
     let errors = PrefaceErrors::default();
     let open_stream = async {
-        let (stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
+        let (mut stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
+        let mut reporter = shared.registry.reporter(link);
+        report_progress(&mut stream, move || reporter.on_bytes());
         let stream = PrefaceCheck::new(stream, errors.clone());
         let channel = channel(shared, stream, link, ended).await?;
         let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;

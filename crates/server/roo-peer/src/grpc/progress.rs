@@ -1,8 +1,8 @@
 //! Reports that a peer is still sending while a large message arrives; gRPC only delivers complete
 //! messages.
 //!
-//! This watches the HTTP body and not the socket, because HTTP/2 control frames, such as pings,
-//! keep arriving even from a server whose replication is stuck.
+//! The socket reports large reads, but can't tell a small message from an HTTP/2 ping. So this
+//! watches the HTTP body.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -11,7 +11,7 @@ use super::admission::Caller;
 use super::unidentified::UnidentifiedPermit;
 use super::{Shared, Tls};
 use crate::refusal::{Refusal, RefusedPeer};
-use crate::stream::PeerStream;
+use crate::stream::{PeerStream, Socket};
 
 /// A connection whose peer isn't known yet. It counts towards the limit for such connections until
 /// it's dropped.
@@ -76,7 +76,7 @@ pub(crate) async fn accept_tls(
 ) -> Result<(PeerStream, Caller), Option<TcpStream>> {
     let secured = match &shared.tls {
         Some(Tls { rules, handshakes }) => rules.accept(stream, from, handshakes).await,
-        None => Ok((PeerStream::Left(stream), None)),
+        None => Ok((PeerStream::Left(Socket::new(stream)), None)),
     };
     let (stream, tls) = secured.map_err(|(error, stream)| {
         match error.downcast::<Refusal>() {
