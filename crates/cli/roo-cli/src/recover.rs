@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
+use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_server::server::recover::is_running;
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
@@ -55,6 +56,14 @@ pub(crate) struct RecoverArguments {
 
 /// Runs the command.
 pub(crate) fn run(arguments: RecoverArguments, out: &mut Output) -> Result<(), Failure> {
+    // This command can discard data, so it doesn't guess which server is meant.
+    let host = HostDir::from_environment();
+    if host.is_complete() && arguments.config.is_missing() {
+        return Err(Failure::usage(format!(
+            "name the server's configuration file; for this host's server, run `roo recover {}`",
+            host.path(CONFIG).display()
+        )));
+    }
     let is_config_named = arguments.config.is_named();
     let config = read_config(arguments.config);
     let config =

@@ -139,6 +139,15 @@ impl ConfigArguments {
     pub(crate) const fn is_named(&self) -> bool {
         self.container || !self.what.is_empty()
     }
+
+    /// Whether the arguments name neither an existing configuration nor a data directory.
+    pub(crate) fn is_missing(&self) -> bool {
+        match self.what.as_slice() {
+            [] => !self.container && self.data_dir.is_none() && self.define.is_empty(),
+            [file] => matches!(Path::new(file).try_exists(), Ok(false)),
+            _ => false,
+        }
+    }
 }
 
 impl From<ConfigArguments> for ServerArguments {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use roo_credentials::host_dir::{DATA, HostDir};
 use roo_shell::failure::{Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal::{Stdout, escape, escape_json};
@@ -28,6 +29,16 @@ use roo_store::file_name::list_logs;
 use serde_json::Value;
 
 use crate::encryption::KeyArguments;
+
+/// The data directory of this host's server after `roo init`, and otherwise that of `roo server`.
+fn default_data_dir() -> PathBuf {
+    let host = HostDir::from_environment();
+    if host.is_complete() {
+        host.path(DATA)
+    } else {
+        "data".into()
+    }
+}
 
 /// Arguments of `roo log`.
 #[derive(Args, Debug)]

@@ -14,6 +14,8 @@ use tempfile::NamedTempFile;
 pub const CONFIG: &str = "zoo.cfg";
 /// The settings with which `roo` connects as the operator.
 pub const CLIENT_CONFIG: &str = "client.cfg";
+/// The server's data directory.
+pub const DATA: &str = "data";
 /// The CA's certificate.
 pub const CA: &str = "ca.pem";
 /// The CA's private key.

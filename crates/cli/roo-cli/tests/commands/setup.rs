@@ -133,6 +133,19 @@ fn two_hosts_join_at_once_and_the_first_is_replaced_at_its_own_address() {
 }
 
 #[test]
+fn commands_for_files_do_not_mistake_another_directory_for_the_hosts() {
+    let host = Host::new();
+    let _server = host.init();
+    fs::create_dir(host.home.path().join("data")).unwrap();
+    host.run("create /shop opened").assert_code(0);
+    assert!(host.run("log show /shop").out.contains("opened"));
+    let advice = format!("`roo recover {}/zoo.cfg`", host.dir().display());
+    for line in ["recover", "recover zoo.cfg"] {
+        host.run(line).refused(2, &advice);
+    }
+}
+
+#[test]
 fn a_removed_host_says_that_it_has_no_vote() {
     let [a, b] = [(); 2].map(|()| Host::new());
     let (_server, join) = a.init();

@@ -43,7 +43,7 @@ pub(super) struct ShowArguments {
     #[arg(long, short)]
     recursive: bool,
     /// A server's dataDir, a copy of it, or a continuous backup, such as s3://BUCKET/PREFIX
-    #[arg(long, value_name = "DIR|URL", default_value = "data")]
+    #[arg(long, value_name = "DIR|URL", default_value_os_t = super::default_data_dir())]
     data_dir: PathBuf,
     /// The directory with the logs, if dataLogDir is set
     #[arg(long, value_name = "DIR")]

@@ -22,7 +22,7 @@ use crate::encryption::KeyArguments;
 #[derive(Args, Debug)]
 pub(super) struct LostArguments {
     /// The server's dataDir, or its dataLogDir if that is set
-    #[arg(long, value_name = "DIR", default_value = "data")]
+    #[arg(long, value_name = "DIR", default_value_os_t = super::default_data_dir())]
     data_dir: PathBuf,
     /// Print one JSON object per line
     #[arg(long)]

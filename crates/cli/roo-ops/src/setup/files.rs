@@ -9,7 +9,7 @@ use roo_config::exposure::is_loopback;
 use roo_config::parse::Settings;
 use roo_config::pki::PkiSettings;
 use roo_credentials::host_dir::{
-    CA, CA_KEY, CLIENT_CONFIG, CONFIG, HostDir, OPERATOR, OPERATOR_SUBJECT, SECRET, SERVER,
+    CA, CA_KEY, CLIENT_CONFIG, CONFIG, DATA, HostDir, OPERATOR, OPERATOR_SUBJECT, SECRET, SERVER,
 };
 use roo_credentials::join::Grant;
 use roo_proto::ensemble::{host_and_port, is_wildcard};
@@ -120,7 +120,7 @@ impl HostArguments {
         ] {
             dir.write(file, text)?;
         }
-        let data = HostDir(dir.path("data"));
+        let data = HostDir(dir.path(DATA));
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
