@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -155,16 +155,17 @@ fn wait(mut child: Child) -> Result<()> {
 
 /// Calls `run` for each step when its [`Group`] allows. Nothing runs after a failed build.
 fn schedule(steps: &[&Step], jobs: usize, run: impl Fn(&Step) -> Outcome + Sync) -> Vec<Outcome> {
+    let is_taken: Vec<_> = steps.iter().map(|_| AtomicBool::new(false)).collect();
     let run_group = |group: Group, jobs: usize| {
-        let queue: Vec<_> = steps.iter().filter(|step| step.group == group).collect();
-        let next = AtomicUsize::new(0);
         let (sender, outcomes) = channel();
         thread::scope(|scope| {
             for _ in 0..jobs {
                 scope.spawn(|| {
-                    while let Some(step) = queue.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        // The receiver outlives the threads.
-                        let _ = sender.send(run(step));
+                    for (step, is_taken) in steps.iter().zip(&is_taken) {
+                        if step.group == group && !is_taken.swap(true, Ordering::Relaxed) {
+                            // The receiver outlives the threads.
+                            let _ = sender.send(run(step));
+                        }
                     }
                 });
             }
@@ -179,6 +180,8 @@ fn schedule(steps: &[&Step], jobs: usize, run: impl Fn(&Step) -> Outcome + Sync)
     thread::scope(|scope| {
         scope.spawn(|| background = run_group(Group::Background, 1));
         outcomes.extend(run_group(Group::Parallel, jobs));
+        // A single build often leaves a core idle.
+        outcomes.extend(run_group(Group::Background, 1));
     });
     outcomes.extend(background);
     outcomes.extend(run_group(Group::Exclusive, 1));

@@ -39,7 +39,7 @@ pub(super) enum Group {
     /// First, since the other steps use what it builds.
     Build,
     /// Keeps the CPU busy. These steps run one at a time and at the lowest priority, in the time
-    /// that the parallel ones spend waiting.
+    /// that the parallel ones spend waiting. Once those have ended, two run at a time.
     Background,
     /// Mostly waits for servers, so several of these steps run side by side.
     Parallel,
