@@ -112,7 +112,9 @@ fn test_go(
         fs::create_dir_all(module.join(package))?;
     }
     let description = description.display().to_string();
-    let generate = ["tool", "oapi-codegen", "-generate", "types,client"];
+    // Unlike `go tool`, this applies GOFLAGS, so it shares the compiled libraries with other builds.
+    let generator = "github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen";
+    let generate = ["run", generator, "-generate", "types,client"];
     let into = [
         "-package",
         "rookeeper",
