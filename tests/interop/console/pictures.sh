@@ -2,7 +2,7 @@
 # Takes the pictures of the web console for the book and the README: tests/interop/console/pictures.sh [MINUTES]
 #
 # Starts an ensemble with the nodes and clients of a web shop, lets it run for some minutes, so that the charts have
-# lines, and takes the pictures. All of it has a network of its own, with names and addresses as on real machines.
+# lines, and takes the pictures. All of it has a network of its own, with host names as on real machines.
 # Needs Node.js, Chromium, a Chinese font, and a quiet machine, because the pictures show latencies. ROO names the
 # program; by default, it's that of `cargo build --profile dist --bin roo`.
 set -euo pipefail
@@ -20,11 +20,11 @@ trap 'kill $(jobs -p); wait; rm -rf "$dir"' EXIT
 ip link set lo up
 echo '127.0.0.1 localhost' >"$dir/hosts"
 for id in 1 2 3; do
-  # The server's address, and that of its clients.
-  ip address add "10.0.0.$id" dev lo
+  # The server's address, and that of its clients. There are no logins, so the servers only listen on loopback.
+  ip address add "127.0.1.$id" dev lo
   ip address add "10.0.1.1$id" dev lo
-  ip route replace local "10.0.0.$id" dev lo table local src "10.0.1.1$id"
-  echo "10.0.0.$id zk$id" >>"$dir/hosts"
+  ip route replace local "127.0.1.$id" dev lo table local src "10.0.1.1$id"
+  echo "127.0.1.$id zk$id" >>"$dir/hosts"
 done
 mount --bind "$dir/hosts" /etc/hosts
 
@@ -42,6 +42,7 @@ server.1=zk1:2888:3888;zk1:2181
 server.2=zk2:2888:3888;zk2:2181
 server.3=zk3:2888:3888;zk3:2181
 admin.enableServer=true
+admin.serverAddress=127.0.0.1
 admin.serverPort=808$id
 console=write
 END
