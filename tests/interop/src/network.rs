@@ -132,6 +132,20 @@ impl Network {
         self.apply(&self.filters(from, to, "", THROTTLED))
     }
 
+    /// Changes the rate of [`Self::throttle`] for all servers. Call it before they connect.
+    pub(crate) fn set_throttled_rate(&self, kbit_per_second: u32) -> Result<()> {
+        self.send_single_segments()?;
+        let class = format!("parent 1: classid {THROTTLED} htb rate {kbit_per_second}kbit");
+        (1..=self.servers)
+            .try_for_each(|to| self.apply(&format!("class change dev to{to} {class}")))
+    }
+
+    /// Makes the servers send packets that fit the MTU, as on a real wire.
+    fn send_single_segments(&self) -> Result<()> {
+        let script = format!("ip link set eth{} gso_max_segs 1", self.number);
+        (1..=self.servers).try_for_each(|server| self.on_host(server, &script))
+    }
+
     /// The number of throttled packets that a host has received.
     pub(crate) fn throttled_packets(&self, host: u8) -> Result<u64> {
         let script = format!("tc -s class show dev to{host} classid {THROTTLED}");
@@ -171,16 +185,16 @@ impl Network {
 
     /// Routes the packets between servers to the host of this process, which must pass them on.
     pub(crate) fn divert(&self) -> Result<()> {
-        let (number, clients) = (self.number, self.address(CLIENTS));
+        let clients = self.address(CLIENTS);
         // The packets arrive from a direction that doesn't fit their source.
         self.on_router(&format!(
             "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 > $file; done
             ip route add default via {clients} table 1"
         ))?;
         self.on_host(CLIENTS, "echo 0 > /proc/sys/net/ipv4/ip_forward")?;
+        // A raw socket can't send packets that are larger than the MTU.
+        self.send_single_segments()?;
         for server in 1..=self.servers {
-            // A raw socket can't send packets that are larger than the MTU.
-            self.on_host(server, &format!("ip link set eth{number} gso_max_segs 1"))?;
             self.on_router(&format!("ip rule add iif to{server} table 1"))?;
         }
         Ok(())

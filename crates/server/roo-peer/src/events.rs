@@ -36,7 +36,8 @@ pub trait PeerEvents: Send + Sync {
         }
     }
 
-    /// Reports that bytes of a message have arrived on a link, even if the message is incomplete.
+    /// Reports that bytes of a message have arrived on a link, even if the message is incomplete,
+    /// or that the peer is still taking in a backlog that may hold up its messages.
     /// Calls are some milliseconds apart. Keep-alive probes don't count. Must not block.
     fn on_receiving(&self, _link: LinkId) {}
 

@@ -1,6 +1,8 @@
 //! The byte streams between servers, with or without TLS. The protocols run on top of them and
 //! don't know the difference.
 
+mod monitor;
+
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
+
+use self::monitor::Monitor;
 
 /// Implements `AsyncWrite` for a wrapper that only changes what is read from its `stream`.
 macro_rules! writes_through {
@@ -59,38 +63,34 @@ const PEEKED_BYTES: usize = 64;
 /// A connection between servers: plain TCP (`Left`) or TLS (`Right`).
 pub(crate) type PeerStream = Either<Socket, Box<TlsStream<Socket>>>;
 
-/// The smallest read that counts as part of a message. That's less than a full TCP segment, and more
-/// than HTTP/2's pings, which even a server whose replication is stuck keeps sending.
-const MIN_PROGRESS_BYTES: usize = 256;
-
-/// A socket that can report progress. The layers above it only deliver complete TLS records and
-/// HTTP/2 frames, which can take longer than the heartbeat timeout on a slow network.
+/// A socket that can report its progress; see [`report_progress`].
 pub(crate) struct Socket<S = TcpStream> {
     pub(crate) stream: S,
-    on_progress: Option<Box<dyn FnMut() + Send + Sync>>,
+    monitor: Option<Monitor>,
 }
 
-impl<S> Socket<S> {
-    pub(crate) const fn new(stream: S) -> Self {
+impl Socket {
+    pub(crate) const fn new(stream: TcpStream) -> Self {
         Self {
             stream,
-            on_progress: None,
+            monitor: None,
         }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+impl AsyncRead for Socket {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let Self { stream, monitor } = self.get_mut();
         let before = buffer.filled().len();
-        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if let Some(on_progress) = &mut self.on_progress
-            && buffer.filled().len() - before >= MIN_PROGRESS_BYTES
-        {
-            on_progress();
+        let result = Pin::new(&mut *stream).poll_read(context, buffer);
+        match monitor {
+            Some(monitor) if result.is_pending() => monitor.poll_send_queue(stream, context),
+            Some(monitor) => monitor.on_read(buffer.filled().len() - before),
+            None => {}
         }
         result
     }
@@ -107,7 +107,7 @@ pub(crate) fn report_progress(
         Either::Left(socket) => socket,
         Either::Right(tls) => tls.get_mut().0,
     };
-    socket.on_progress = Some(Box::new(on_progress));
+    socket.monitor = Some(Monitor::new(on_progress));
 }
 
 /// What a stream is for.

@@ -44,7 +44,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             trial
                 .cluster
                 .slow_syncs(&trial.cluster.others(leader)[..1], 3000..=3000)?;
-            write_megabytes(trial, leader, 100, Duration::ZERO)
+            write_values(trial, leader, 100, 1_000_000, Duration::ZERO)
         },
         session_ms: 18_000,
         ..BUSY
@@ -54,7 +54,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "with little memory, a node of 1 MB is written 200 times",
         script: |trial| {
             let leader = trial.begin()?;
-            write_megabytes(trial, leader, 200, Duration::ZERO)
+            write_values(trial, leader, 200, 1_000_000, Duration::ZERO)
         },
         settings: SMALL_MEMORY,
         ..BUSY
@@ -81,15 +81,16 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Writes a value of 1 MB again and again, and requires that each write succeeds.
-pub(super) fn write_megabytes(
+/// Writes a value of this many bytes again and again, and requires that each write succeeds.
+pub(super) fn write_values(
     trial: &mut Trial,
     server: u8,
     count: usize,
+    bytes: usize,
     interval: Duration,
 ) -> Result<()> {
     let mut random = Random::new(1);
-    let value = Vec::from_iter((0..1_000_000).map(|_| random.below(256).to_le_bytes()[0]));
+    let value = Vec::from_iter((0..bytes).map(|_| random.below(256).to_le_bytes()[0]));
     let request = wire::set("/large", &value);
     let mut session = Session::reconnecting(vec![trial.address(server)], 40_000, random);
     session.silence_timeout = Duration::from_secs(20);

@@ -12,7 +12,7 @@ use roo_testkit::wait::wait_until;
 
 use super::Goal::{Elections, NoErrors, NoExpiry, PauseMs, SurvivorsUnaffected};
 use super::Scenario;
-use super::clients::write_megabytes;
+use super::clients::write_values;
 use super::operator::{ALL, serves_within, wipe_all};
 use crate::leader_changes::transfer_command;
 use crate::network::CLIENTS;
@@ -415,7 +415,13 @@ fn disk_hangs(trial: &mut Trial, max_growth_mb: u64) -> Result<()> {
         let is_reported = is_reported_within(trial, followers[0], Duration::from_secs(2))?;
         trial.require(is_reported, "`roo status` doesn't report it within 2 s");
     }
-    write_megabytes(trial, followers[0], 400, Duration::from_millis(30))?;
+    write_values(
+        trial,
+        followers[0],
+        400,
+        1_000_000,
+        Duration::from_millis(30),
+    )?;
     let growth = trial.peak_memory(leader)?.saturating_sub(before);
     trial.require(growth <= max_growth_mb, "the writes pile up");
     trial.note(format!("the leader grows by {growth} MB"));

@@ -8,7 +8,7 @@ use roo_testkit::servers::pause;
 
 use super::Goal::{NoExpiry, SurvivorsUnaffected};
 use super::Scenario;
-use super::clients::write_megabytes;
+use super::clients::write_values;
 use crate::outages::load::Role;
 use crate::outages::trial::Trial;
 
@@ -126,7 +126,21 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         script: |trial| {
             let leader = trial.begin()?;
             trial.cluster.network.throttle(ALL, ALL)?;
-            write_megabytes(trial, leader, 5, Duration::from_secs(1))
+            write_values(trial, leader, 5, 1_000_000, Duration::from_secs(1))
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "very-slow-links",
+        description: "writes of 20 KB at the leader and a follower, over links of 128 kbit/s",
+        script: |trial| {
+            trial.cluster.network.set_throttled_rate(128)?;
+            let leader = trial.begin()?;
+            trial.cluster.network.throttle(ALL, ALL)?;
+            for server in [leader, trial.cluster.others(leader)[0]] {
+                write_values(trial, server, 2, 20_000, Duration::from_secs(1))?;
+            }
+            Ok(())
         },
         ..Scenario::HARMLESS
     },
