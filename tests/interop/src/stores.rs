@@ -36,10 +36,40 @@ pub(crate) fn run() -> Result<()> {
         connect(&keys[0], trust).with_context(|| trust.display().to_string())?;
     }
     pss_keys(&dir)?;
+    explicit_curve(&dir)?;
     println!(
         "{} key stores and {} trust stores work",
         keys.len(),
         trusts.len()
+    );
+    Ok(())
+}
+
+/// A certificate that spells out its curve can't be used in handshakes, so it must not load.
+fn explicit_curve(dir: &Path) -> Result<()> {
+    openssl(
+        dir,
+        "ecparam -name prime256v1 -genkey -noout -out named.key",
+    )?;
+    openssl(
+        dir,
+        "ec -in named.key -param_enc explicit -out explicit.key",
+    )?;
+    openssl(
+        dir,
+        "req -x509 -key explicit.key -subj /CN=localhost -out explicit.pem",
+    )?;
+    let store = dir.join("explicit.pem");
+    fs::write(
+        &store,
+        fs::read_to_string(dir.join("named.key"))? + &fs::read_to_string(&store)?,
+    )?;
+    let error = connect(&store, &store)
+        .err()
+        .context("an explicit curve was accepted")?;
+    ensure!(
+        error.to_string().contains("matches its private key"),
+        "{error}"
     );
     Ok(())
 }

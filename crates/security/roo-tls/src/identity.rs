@@ -95,7 +95,11 @@ fn build_certified_key(
     }
     let leaf = candidates
         .iter()
-        .find(|(_, parsed)| parsed.public_key().subject_public_key == public.subject_public_key)
+        .find(|(_, parsed)| {
+            let it = parsed.public_key();
+            it.raw == public.raw
+                || (pss::is_pss(it) && it.subject_public_key == public.subject_public_key)
+        })
         .ok_or("none of its certificates matches its private key")?;
     let mut chain = vec![leaf];
     // Leave out the self-signed root: a peer that trusts it already has it.
