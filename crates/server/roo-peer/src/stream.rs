@@ -16,8 +16,9 @@ use tokio_util::either::Either;
 use self::monitor::Monitor;
 
 /// Implements `AsyncWrite` for a wrapper that only changes what is read from its `stream`.
+/// The optional method is called with the number of bytes after each write.
 macro_rules! writes_through {
-    ($wrapper:ident) => {
+    ($wrapper:ident $(, $on_write:ident)?) => {
         impl<S: AsyncWrite + Unpin> AsyncWrite for $wrapper<S> {
             fn poll_write(
                 mut self: Pin<&mut Self>,
@@ -25,6 +26,7 @@ macro_rules! writes_through {
                 bytes: &[u8],
             ) -> Poll<io::Result<usize>> {
                 Pin::new(&mut self.stream).poll_write(context, bytes)
+                    $(.map_ok(|bytes| { self.$on_write(bytes); bytes }))?
             }
 
             fn poll_flush(
@@ -47,6 +49,7 @@ macro_rules! writes_through {
                 buffers: &[io::IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
                 Pin::new(&mut self.stream).poll_write_vectored(context, buffers)
+                    $(.map_ok(|bytes| { self.$on_write(bytes); bytes }))?
             }
 
             fn is_write_vectored(&self) -> bool {
@@ -69,11 +72,17 @@ pub(crate) struct Socket<S = TcpStream> {
     monitor: Option<Monitor>,
 }
 
-impl Socket {
-    pub(crate) const fn new(stream: TcpStream) -> Self {
+impl<S> Socket<S> {
+    pub(crate) const fn new(stream: S) -> Self {
         Self {
             stream,
             monitor: None,
+        }
+    }
+
+    const fn on_write(&mut self, bytes: usize) {
+        if let Some(monitor) = &mut self.monitor {
+            monitor.on_write(bytes);
         }
     }
 }
@@ -96,7 +105,7 @@ impl AsyncRead for Socket {
     }
 }
 
-writes_through!(Socket);
+writes_through!(Socket, on_write);
 
 /// Makes a stream's socket report its progress from now on.
 pub(crate) fn report_progress(

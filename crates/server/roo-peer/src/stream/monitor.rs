@@ -43,6 +43,10 @@ impl Monitor {
         }
     }
 
+    pub(super) const fn on_write(&mut self, bytes: usize) {
+        self.backlog.on_write(bytes);
+    }
+
     /// Takes a sample if one is due, and wakes the task for the next one. Call it whenever there is
     /// nothing to read.
     pub(super) fn poll_send_queue(&mut self, socket: &TcpStream, context: &mut Context<'_>) {
@@ -60,23 +64,32 @@ impl Monitor {
     }
 }
 
-/// The send queue since the last read. A frozen peer's kernel also acknowledges data, so only new
-/// lows count as progress: later writes can't keep such a peer alive.
+/// What was in the send queue at the first sample after a read. Only those bytes can hold up the
+/// acknowledgement of that read. Later ones don't count, because a frozen peer's kernel would also
+/// take them.
 #[derive(Default)]
 struct Backlog {
-    lowest_bytes: Option<usize>,
+    remaining_bytes: Option<usize>,
+    later_bytes: usize,
 }
 
 impl Backlog {
     fn has_ended(&self) -> bool {
-        self.lowest_bytes.is_some_and(|it| it < MIN_PROGRESS_BYTES)
+        self.remaining_bytes
+            .is_some_and(|it| it < MIN_PROGRESS_BYTES)
     }
 
-    /// Notes the size of the queue, and returns whether it's still draining.
-    fn sample(&mut self, bytes: usize) -> bool {
-        let before = self.lowest_bytes.unwrap_or(bytes);
-        self.lowest_bytes = Some(before.min(bytes));
-        before.saturating_sub(bytes) >= MIN_PROGRESS_BYTES && !self.has_ended()
+    const fn on_write(&mut self, bytes: usize) {
+        if self.remaining_bytes.is_some() {
+            self.later_bytes = self.later_bytes.saturating_add(bytes);
+        }
+    }
+
+    /// Notes the size of the whole send queue, and returns whether the backlog is still draining.
+    fn sample(&mut self, queued_bytes: usize) -> bool {
+        let remaining = queued_bytes.saturating_sub(self.later_bytes);
+        let before = self.remaining_bytes.replace(remaining).unwrap_or(remaining);
+        before.saturating_sub(remaining) >= MIN_PROGRESS_BYTES && !self.has_ended()
     }
 }
 
@@ -86,14 +99,18 @@ mod tests {
 
     #[test]
     fn only_a_backlog_that_drains_slowly_is_progress() {
-        for (case, samples, reports) in [
-            ("slow network", [9000, 6000, 3000, 0], 2),
-            ("fast network", [9000, 0, 0, 0], 0),
-            ("dropped packets", [9000, 9000, 9500, 9900], 0),
-            ("later writes", [3000, 9000, 6000, 3000], 0),
+        for (case, written, samples, reports) in [
+            ("slow network", 0, [9000, 6000, 3000, 0], 2),
+            ("fast network", 0, [9000, 0, 0, 0], 0),
+            ("dropped packets", 300, [9000, 9300, 9600, 9900], 0),
+            ("growing queue", 2000, [6000, 7000, 8000, 9000], 3),
+            ("only later writes", 3000, [3000, 3000, 3000, 3000], 0),
         ] {
             let mut backlog = Backlog::default();
-            let progress = samples.into_iter().filter(|it| backlog.sample(*it));
+            let progress = samples.into_iter().filter(|it| {
+                backlog.on_write(written);
+                backlog.sample(*it)
+            });
             assert_eq!(progress.count(), reports, "{case}");
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
+use roo_testkit::wire::{self, op};
 
 use super::Goal::{NoExpiry, SurvivorsUnaffected};
 use super::Scenario;
@@ -145,6 +146,12 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..Scenario::HARMLESS
     },
     Scenario {
+        name: "growing-backlog",
+        description: "a write of 16 KB is followed by more than links of 128 kbit/s can carry",
+        script: growing_backlog,
+        ..Scenario::HARMLESS
+    },
+    Scenario {
         name: "latency-jumps",
         description: "the round trip between servers suddenly takes 600 ms",
         script: |trial| {
@@ -258,6 +265,22 @@ fn run_schedule(trial: &mut Trial) -> Result<()> {
     }
     trial.delay_packets(0)?;
     trial.cluster.heal()
+}
+
+fn growing_backlog(trial: &mut Trial) -> Result<()> {
+    trial.cluster.network.set_throttled_rate(128)?;
+    let leader = trial.begin()?;
+    let mut session = trial.session(leader)?;
+    session.ensure_node("/large")?;
+    trial.cluster.network.throttle(ALL, ALL)?;
+    for xid in 1..=40 {
+        let value = vec![1; if xid == 1 { 16_000 } else { 900 }];
+        session.send(xid, op::SET_DATA, &wire::set("/large", &value))?;
+        pause(Duration::from_millis(50));
+    }
+    let has_all = (1..=40).all(|xid| session.receive(xid).is_ok_and(|reply| reply.error == 0));
+    trial.require(has_all, "some of the writes fail");
+    Ok(())
 }
 
 #[cfg(test)]
