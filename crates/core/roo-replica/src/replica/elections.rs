@@ -208,6 +208,12 @@ impl Server {
         self.check_lease();
         let since = self.lease.since.min(self.now);
         self.lease.since = since.max(at.min(self.now));
+        // `syncLimit` limits silence, so it counts from now, however long the renewal has taken.
+        // The guarantee for sessions only depends on `since`.
+        if let Some(zab) = &self.zab {
+            let delay_ms = self.now.millis_since(self.lease.since);
+            self.lease.max_ms = zab.config().sync_timeout_ms().saturating_add(delay_ms);
+        }
     }
 
     /// Schedules a lease check no later than when the lease lapses for a session with this timeout.
