@@ -148,6 +148,21 @@ fn after_a_pause_requests_wait_and_connections_close_only_without_a_renewal() {
 }
 
 #[test]
+fn after_a_slow_renewal_sync_limit_counts_from_its_arrival_and_the_timeout_from_its_request() {
+    for (delay_ms, lasts_ms) in [(200, 200 + LEASE_MS), (2000, 8000 * 2 / 3)] {
+        let mut learner = interrupted(&[]);
+        learner.rejoins(1, PeerKind::RooKeeper, &[]);
+        let (at, ping) = (learner.now, |learner: &mut Server| learner.ping(1));
+        learner.run(delay_ms, ping);
+        learner.hear_leader(ToLearner::Renewed { at });
+        learner.run(lasts_ms - delay_ms - 1, ping);
+        assert_eq!(learner.clients.closed, []);
+        learner.run(1, ping);
+        assert_eq!(learner.clients.closed, [(CONN, CloseReason::LeaseLapsed)]);
+    }
+}
+
+#[test]
 fn a_late_renewal_does_not_revive_a_lease() {
     let mut learner = interrupted(&[]);
     learner.rejoins(1, PeerKind::RooKeeper, &[]);
