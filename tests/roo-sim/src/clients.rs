@@ -118,9 +118,10 @@ impl World {
             let is_idle = self.now.saturating_sub(client.sent) > timeout / 3;
             // A client of a read-only server looks for another one.
             let is_leaving = client.is_read_only && self.rng.chance(100);
+            let only_pings = self.is_stormy && self.options.has_idle_clients && at % 2 == 1;
             if is_leaving || (self.is_stormy && self.rng.chance(5)) {
                 self.hang_up_client(conn);
-            } else if !self.is_quiet && client.asked.len() < 3 {
+            } else if !self.is_quiet && !only_pings && client.asked.len() < 3 {
                 self.ask(at);
             } else if is_idle {
                 self.send_up(conn, request(XID_PING, op_code::PING, &[]));

@@ -372,6 +372,7 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
         BugLocation::Leases => Options {
             partitions: 1_000,
             partition_max_ms: 4_000,
+            has_idle_clients: true,
             skews: 0,
             ..with_clients
         },

@@ -98,6 +98,9 @@ pub struct Options {
     pub groups: Groups,
     /// The number of client sessions. Without any, transactions are opaque and roo-zab runs alone.
     pub clients: usize,
+    /// Whether every other client only pings during the storm, like the holder of a lock. A writer
+    /// leaves a server without a leader by itself, so only these clients depend on leases.
+    pub has_idle_clients: bool,
     /// Whether reads need a read index from the leader (`readMode=quorum`).
     pub quorum_reads: bool,
     /// Records between two snapshots (`snapCount`).
@@ -171,6 +174,7 @@ impl Options {
         if rng.chance(300) {
             options.max_hold_us = options.sync_max_us.min(10_000);
         }
+        options.has_idle_clients = rng.chance(250);
         options.be_reasonable();
         options
     }
@@ -322,6 +326,7 @@ impl Options {
         self.last_counter = u32::MAX;
         self.early_snapshots = false;
         self.has_priorities = false;
+        self.has_idle_clients = false;
         self
     }
 
@@ -396,6 +401,7 @@ impl Options {
             wrong_trees: 0,
             only_damage: None,
             has_real_timing: false,
+            has_idle_clients: false,
             is_traced: false,
             has_lasting_faults: false,
             wipes: 0,

@@ -376,6 +376,26 @@ pub(crate) mod tests {
         }
     }
 
+    /// `syncLimit` is longer than the sessions' timeout, so it can't close connections in time.
+    #[test]
+    fn a_server_that_is_cut_off_closes_idle_clients_before_their_sessions_expire() {
+        for seed in 1..=3 {
+            let mut world = busy_world(seed, 12);
+            world.is_quiet = true;
+            run_ticks(&mut world, 5);
+            let cut_off = world.leader().unwrap();
+            for other in (0..world.servers.len()).filter(|it| *it != cut_off) {
+                world.network.block(cut_off, other);
+                world.network.block(other, cut_off);
+            }
+            run_ticks(&mut world, 60);
+            assert!(
+                world.counts.reached.contains_key("lease lapsed"),
+                "seed {seed}"
+            );
+        }
+    }
+
     /// The pause is longer than a third of the sessions' timeout.
     #[test]
     fn a_pause_of_all_servers_closes_no_connection_and_causes_no_election() {
