@@ -163,6 +163,26 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..Scenario::HARMLESS
     },
     Scenario {
+        name: "latency-grows",
+        description: "the round trip between servers grows to more than half of `syncLimit`",
+        script: |trial| {
+            trial.delay_packets(0)?;
+            trial.begin()?;
+            for ms in (100..=1100).step_by(100) {
+                trial.delay_packets(ms)?;
+                pause(Duration::from_secs(1));
+            }
+            pause(Duration::from_secs(8));
+            trial.delay_packets(0)
+        },
+        settings: &["syncLimit=2"],
+        session_ms: 30_000,
+        // Each client writes at most once per round trip of 2.2 s, so the longest gap depends on
+        // how their writes happen to interleave.
+        noise_ms: 1200,
+        ..Scenario::HARMLESS
+    },
+    Scenario {
         name: "links-flap",
         description: "all links between servers are down for 2 s",
         script: |trial| {
