@@ -81,3 +81,7 @@ pub(crate) const KDC_PAUSE_MIN: Duration = Duration::from_millis(500);
 pub(crate) const KDC_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How many refusals to remember, to avoid logging them repeatedly.
 pub(crate) const MAX_LOGGED_REFUSALS: usize = 256;
+
+/// How long the response to an HTTP/2 ping may wait behind data. An idle connection is closed much
+/// sooner; see [`crate::Parameters::keep_alive_timeout`].
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_mins(5);

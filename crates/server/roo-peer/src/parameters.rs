@@ -30,7 +30,7 @@ pub struct Parameters {
     pub election_reply_timeout: Duration,
     /// How often to probe an idle connection.
     pub keep_alive_interval: Duration,
-    /// Timeout for the response to a probe.
+    /// How long a connection may remain idle after a probe.
     pub keep_alive_timeout: Duration,
     /// Maximum size of a message. Must be the same on all servers; a larger message closes its
     /// link.

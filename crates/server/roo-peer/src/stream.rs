@@ -14,6 +14,7 @@ use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
 use self::monitor::Monitor;
+use crate::parameters::Parameters;
 
 /// Implements `AsyncWrite` for a wrapper that only changes what is read from its `stream`.
 /// The optional method is called with the number of bytes after each write.
@@ -66,7 +67,7 @@ const PEEKED_BYTES: usize = 64;
 /// A connection between servers: plain TCP (`Left`) or TLS (`Right`).
 pub(crate) type PeerStream = Either<Socket, Box<TlsStream<Socket>>>;
 
-/// A socket that can report its progress; see [`report_progress`].
+/// A socket that can report its progress; see [`start_monitor`].
 pub(crate) struct Socket<S = TcpStream> {
     pub(crate) stream: S,
     monitor: Option<Monitor>,
@@ -97,7 +98,7 @@ impl AsyncRead for Socket {
         let before = buffer.filled().len();
         let result = Pin::new(&mut *stream).poll_read(context, buffer);
         match monitor {
-            Some(monitor) if result.is_pending() => monitor.poll_send_queue(stream, context),
+            Some(monitor) if result.is_pending() => monitor.poll_idle(stream, context)?,
             Some(monitor) => monitor.on_read(buffer.filled().len() - before),
             None => {}
         }
@@ -107,16 +108,18 @@ impl AsyncRead for Socket {
 
 writes_through!(Socket, on_write);
 
-/// Makes a stream's socket report its progress from now on.
-pub(crate) fn report_progress(
+/// Makes a stream's socket report its progress from now on. Reads then fail if nothing arrives in
+/// response to the keep-alive probes, which the caller must send.
+pub(crate) fn start_monitor(
     stream: &mut PeerStream,
+    parameters: &Parameters,
     on_progress: impl FnMut() + Send + Sync + 'static,
 ) {
     let socket = match stream {
         Either::Left(socket) => socket,
         Either::Right(tls) => tls.get_mut().0,
     };
-    socket.monitor = Some(Monitor::new(on_progress));
+    socket.monitor = Some(Monitor::new(parameters, on_progress));
 }
 
 /// What a stream is for.

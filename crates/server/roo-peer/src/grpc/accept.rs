@@ -31,10 +31,12 @@ use super::{
     BoxStream, Frames, HTTP_FRAME_BYTES, decode, elections, encode, link, max_frame_bytes, queries,
 };
 use crate::events::RefusalReason;
-use crate::limits::{FLUSH_TIMEOUT, HEADER_BYTES, MAX_RESETS, UNIDENTIFIED_BYTES, WINDOW_BYTES};
+use crate::limits::{
+    FLUSH_TIMEOUT, HEADER_BYTES, MAX_RESETS, PING_TIMEOUT, UNIDENTIFIED_BYTES, WINDOW_BYTES,
+};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, Side};
-use crate::stream::{PeekedStream, PeerStream, Purpose, report_progress};
+use crate::stream::{PeekedStream, PeerStream, Purpose, start_monitor};
 use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
 use crate::transport::instances::{Claim, Direction};
@@ -57,7 +59,9 @@ pub(crate) async fn serve(
 ) {
     let reporter = shared.registry.reporter(None);
     let mut socket_reporter = reporter.clone();
-    report_progress(&mut stream.stream, move || socket_reporter.on_bytes());
+    start_monitor(&mut stream.stream, &shared.parameters, move || {
+        socket_reporter.on_bytes()
+    });
     let acceptor = Acceptor {
         reporter: reporter.clone(),
         shared: Arc::clone(&shared),
@@ -83,7 +87,7 @@ pub(crate) async fn serve(
         .max_pending_accept_reset_streams(MAX_RESETS)
         .max_local_error_reset_streams(MAX_RESETS)
         .keep_alive_interval(parameters.keep_alive_interval)
-        .keep_alive_timeout(parameters.keep_alive_timeout)
+        .keep_alive_timeout(parameters.keep_alive_timeout.max(PING_TIMEOUT))
         .serve_connection(
             TokioIo::new(ReadLimit::new(stream, UNIDENTIFIED_BYTES, admitted.clone())),
             service_fn(move |request: hyper::Request<Incoming>| {

@@ -33,11 +33,11 @@ use super::preface::{PrefaceCheck, PrefaceError, PrefaceErrors};
 use super::progress::ProgressBody;
 use super::{Frames, HTTP_FRAME_BYTES, decode, encode, max_frame_bytes};
 use crate::events::RefusalReason;
-use crate::limits::{FLUSH_TIMEOUT, WINDOW_BYTES};
+use crate::limits::{FLUSH_TIMEOUT, PING_TIMEOUT, WINDOW_BYTES};
 use crate::login::{self, OwnLogin, Protocol};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, SecretPolicy, Side};
-use crate::stream::{PeerStream, Purpose, report_progress};
+use crate::stream::{PeerStream, Purpose, start_monitor};
 use crate::tls::{self, Binding, BoxError};
 use crate::transport::dial::{DialError, begin_login, connect};
 use crate::transport::instances::{Direction, InstanceId};
@@ -109,7 +109,7 @@ async fn open(
     let open_stream = async {
         let (mut stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
         let mut reporter = shared.registry.reporter(link);
-        report_progress(&mut stream, move || reporter.on_bytes());
+        start_monitor(&mut stream, &shared.parameters, move || reporter.on_bytes());
         let stream = PrefaceCheck::new(stream, errors.clone());
         let channel = channel(shared, stream, link, ended).await?;
         let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;
@@ -279,7 +279,7 @@ async fn channel(
         .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size(HTTP_FRAME_BYTES)
         .keep_alive_interval(parameters.keep_alive_interval)
-        .keep_alive_timeout(parameters.keep_alive_timeout)
+        .keep_alive_timeout(parameters.keep_alive_timeout.max(PING_TIMEOUT))
         .keep_alive_while_idle(true)
         .handshake::<_, Body>(TokioIo::new(stream))
         .await?;

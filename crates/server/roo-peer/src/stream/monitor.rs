@@ -5,6 +5,7 @@
 //! - The sender's TCP acknowledgements queue up behind its message. The other kernel takes them for
 //!   lost, and holds back the heartbeats.
 
+use std::io;
 use std::pin::Pin;
 use std::task::Context;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use roo_os::tcp::unacknowledged_bytes;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
+use crate::parameters::Parameters;
+
 /// The smallest amount that counts as part of a message. That's less than a full TCP segment, and
 /// more than HTTP/2's pings, which even a server whose replication is stuck keeps sending.
 const MIN_PROGRESS_BYTES: usize = 256;
@@ -20,24 +23,34 @@ const MIN_PROGRESS_BYTES: usize = 256;
 /// How often the send queue is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Calls a function whenever a part of a large message has crossed the network.
+/// Calls a function whenever a part of a large message has crossed the network, and notices when
+/// nothing does.
 pub(super) struct Monitor {
     on_progress: Box<dyn FnMut() + Send + Sync>,
     next_sample: Pin<Box<Sleep>>,
     backlog: Backlog,
+    idle: IdleTimer,
 }
 
 impl Monitor {
-    pub(super) fn new(on_progress: impl FnMut() + Send + Sync + 'static) -> Self {
+    pub(super) fn new(
+        parameters: &Parameters,
+        on_progress: impl FnMut() + Send + Sync + 'static,
+    ) -> Self {
         Self {
             on_progress: Box::new(on_progress),
             next_sample: Box::pin(sleep(SAMPLE_INTERVAL)),
             backlog: Backlog::default(),
+            idle: IdleTimer::new(
+                parameters.keep_alive_interval,
+                parameters.keep_alive_timeout,
+            ),
         }
     }
 
     pub(super) fn on_read(&mut self, bytes: usize) {
         self.backlog = Backlog::default();
+        self.idle.reset();
         if bytes >= MIN_PROGRESS_BYTES {
             (self.on_progress)();
         }
@@ -48,8 +61,12 @@ impl Monitor {
     }
 
     /// Takes a sample if one is due, and wakes the task for the next one. Call it whenever there is
-    /// nothing to read.
-    pub(super) fn poll_send_queue(&mut self, socket: &TcpStream, context: &mut Context<'_>) {
+    /// nothing to read. Fails if the connection has been idle for too long.
+    pub(super) fn poll_idle(
+        &mut self,
+        socket: &TcpStream,
+        context: &mut Context<'_>,
+    ) -> io::Result<()> {
         while !self.backlog.has_ended() && self.next_sample.as_mut().poll(context).is_ready() {
             self.next_sample
                 .as_mut()
@@ -58,9 +75,49 @@ impl Monitor {
                 .backlog
                 .sample(unacknowledged_bytes(socket).unwrap_or(0))
             {
+                self.idle.reset();
                 (self.on_progress)();
             }
         }
+        self.idle.check(context)
+    }
+}
+
+/// Measures how long a connection has been idle. HTTP/2's own timeout won't do: it waits for the
+/// response to a ping, which may be queued behind any amount of data.
+///
+/// It counts its own ticks, so that a pause of this process isn't held against the peer.
+struct IdleTimer {
+    next_tick: Pin<Box<Sleep>>,
+    interval: Duration,
+    timeout: Duration,
+    elapsed: Duration,
+}
+
+impl IdleTimer {
+    /// For a connection that is probed after `interval`, and then has `timeout` to respond.
+    fn new(interval: Duration, timeout: Duration) -> Self {
+        Self {
+            next_tick: Box::pin(sleep(interval)),
+            interval,
+            timeout: timeout.saturating_add(interval),
+            elapsed: Duration::ZERO,
+        }
+    }
+
+    const fn reset(&mut self) {
+        self.elapsed = Duration::ZERO;
+    }
+
+    fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        while self.elapsed <= self.timeout {
+            if self.next_tick.as_mut().poll(context).is_pending() {
+                return Ok(());
+            }
+            self.next_tick.set(sleep(self.interval));
+            self.elapsed += self.interval;
+        }
+        Err(io::ErrorKind::TimedOut.into())
     }
 }
 

@@ -142,6 +142,27 @@ fn a_peer_that_falls_silent_is_noticed_by_probes() {
 }
 
 #[test]
+fn a_link_stays_open_while_its_probes_wait_behind_data() {
+    let (one, two, between) = pair_with_proxy(|id| Parameters {
+        keep_alive_interval: Duration::from_millis(20),
+        keep_alive_timeout: Duration::from_secs(2),
+        ..parameters(id)
+    });
+    two.links.open(LinkId(2), ServerId(1));
+    let link = next!(one, PeerEvent::LinkAccepted { link, .. } => link);
+    between.slow(Duration::from_millis(250));
+    one.links.send(link, slice(15 << 20));
+    let reports = || {
+        two.links.keep_alive();
+        assert_eq!(count!(two, PeerEvent::LinkClosed { .. }), 0);
+        assert_eq!(count!(one, PeerEvent::LinkClosed { .. }), 0);
+        *two.inbox.receiving.lock()
+    };
+    await_value("reports", reports, |count| *count > 30);
+    between.cut();
+}
+
+#[test]
 fn both_ends_report_the_bytes_of_a_message_that_is_incomplete() {
     let (one, two, between) = pair_with_proxy(parameters);
     two.links.open(LinkId(2), ServerId(1));
