@@ -121,6 +121,10 @@ fn cause_of_loss(
 
 /// Records the difference between two configurations, if their members differ.
 pub(super) fn record_member_change(old: &Ensemble, new: &Ensemble, events: &EventLog) {
+    // Version 0 only comes from this server's zoo.cfg, whose list may never have been in effect.
+    if old.version == 0 {
+        return;
+    }
     let removed = old
         .members
         .keys()
@@ -131,8 +135,7 @@ pub(super) fn record_member_change(old: &Ensemble, new: &Ensemble, events: &Even
         .iter()
         .filter_map(|(id, member)| match old.members.get(id) {
             None => Some(("added", id)),
-            // Version 0 only comes from this server's zoo.cfg, which may name hosts in its own way.
-            Some(before) => (before != member && old.version != 0).then_some(("changed", id)),
+            Some(before) => (before != member).then_some(("changed", id)),
         });
     let changes = Vec::from_iter(
         removed
