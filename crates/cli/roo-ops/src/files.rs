@@ -16,9 +16,10 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use roo_credentials::host_dir::{DATA, HostDir};
+use roo_config::parse::Settings;
+use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_shell::failure::{Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal::{Stdout, escape, escape_json};
@@ -30,14 +31,20 @@ use serde_json::Value;
 
 use crate::encryption::KeyArguments;
 
-/// The data directory of this host's server after `roo init`, and otherwise that of `roo server`.
-fn default_data_dir() -> PathBuf {
+/// The `dataDir` and any separate `dataLogDir`: as `given`, or else those of this host's server
+/// after `roo init`, or else that of `roo server`.
+fn server_directories(given: Option<&Path>) -> Result<(PathBuf, Option<PathBuf>)> {
     let host = HostDir::from_environment();
-    if host.is_complete() {
-        host.path(DATA)
-    } else {
-        "data".into()
+    if given.is_some() || !host.is_complete() {
+        return Ok((given.unwrap_or(Path::new("data")).into(), None));
     }
+    let mut settings = Settings::default();
+    let config = settings
+        .read_file(&host.path(CONFIG))
+        .and_then(|()| settings.config())
+        .context("cannot find this host's data directory (name it with --data-dir)")?;
+    let logs = Some(config.data_log_dir).filter(|it| *it != config.data_dir);
+    Ok((config.data_dir, logs))
 }
 
 /// Arguments of `roo log`.

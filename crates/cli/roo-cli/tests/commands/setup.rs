@@ -135,7 +135,7 @@ fn two_hosts_join_at_once_and_the_first_is_replaced_at_its_own_address() {
 #[test]
 fn commands_for_files_do_not_mistake_another_directory_for_the_hosts() {
     let host = Host::new();
-    let _server = host.init();
+    let server = host.init();
     fs::create_dir(host.home.path().join("data")).unwrap();
     host.run("create /shop opened").assert_code(0);
     assert!(host.run("log show /shop").out.contains("opened"));
@@ -143,6 +143,18 @@ fn commands_for_files_do_not_mistake_another_directory_for_the_hosts() {
     for line in ["recover", "recover zoo.cfg"] {
         host.run(line).refused(2, &advice);
     }
+
+    drop(server);
+    let [old, new, config] = ["data", "moved", "zoo.cfg"].map(|name| host.dir().join(name));
+    fs::rename(&old, &new).unwrap();
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(
+        config,
+        text.replace(old.to_str().unwrap(), new.to_str().unwrap()),
+    )
+    .unwrap();
+    assert!(host.run("log show /shop").out.contains("opened"));
+    assert!(host.run("log lost").out.contains("moved: no lost writes"));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -43,8 +43,9 @@ pub(super) struct ShowArguments {
     #[arg(long, short)]
     recursive: bool,
     /// A server's dataDir, a copy of it, or a continuous backup, such as s3://BUCKET/PREFIX
-    #[arg(long, value_name = "DIR|URL", default_value_os_t = super::default_data_dir())]
-    data_dir: PathBuf,
+    /// [default: this host's after `roo init`, otherwise data]
+    #[arg(long, value_name = "DIR|URL")]
+    data_dir: Option<PathBuf>,
     /// The directory with the logs, if dataLogDir is set
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
@@ -91,9 +92,10 @@ impl ShowArguments {
     pub(super) fn run(&self, out: &mut dyn Write) -> Result<bool> {
         let mut report = Report::new(out, self.json, self.keys.disk()?);
         check_path(&self.node)?;
+        let (path, logs) = super::server_directories(self.data_dir.as_deref())?;
         let source = BackupSource {
-            path: self.data_dir.clone(),
-            logs: self.logs.clone(),
+            path,
+            logs: self.logs.clone().or(logs),
             credentials: self.credentials.clone(),
             ensemble: self.ensemble.clone(),
             keys: self.keys.clone(),
@@ -118,7 +120,7 @@ impl ShowArguments {
             bail!("there are no changes{when} in {}", source.path.display());
         };
         let found = selection.changes;
-        let clients = self.clients(&found)?;
+        let clients = self.clients(&source.path, &found)?;
         for (change, _) in &found {
             let client = clients.get(&session(change)).map(String::as_str);
             if self.json {
@@ -170,13 +172,17 @@ impl ShowArguments {
     }
 
     /// Looks up the user and address of each change's session in the audit logs.
-    fn clients(&self, found: &VecDeque<(NodeChange, bool)>) -> Result<BTreeMap<SessionId, String>> {
+    fn clients(
+        &self,
+        data_dir: &Path,
+        found: &VecDeque<(NodeChange, bool)>,
+    ) -> Result<BTreeMap<SessionId, String>> {
         let mut wanted: BTreeMap<String, SessionId> = found
             .iter()
             .map(|(change, _)| (session(change).to_string(), session(change)))
             .collect();
         let mut clients = BTreeMap::new();
-        let default_log = self.data_dir.join(AUDIT_LOG);
+        let default_log = data_dir.join(AUDIT_LOG);
         let files = if self.audit.is_empty() && default_log.is_file() {
             std::slice::from_ref(&default_log)
         } else {

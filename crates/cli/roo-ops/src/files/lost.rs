@@ -22,8 +22,9 @@ use crate::encryption::KeyArguments;
 #[derive(Args, Debug)]
 pub(super) struct LostArguments {
     /// The server's dataDir, or its dataLogDir if that is set
-    #[arg(long, value_name = "DIR", default_value_os_t = super::default_data_dir())]
-    data_dir: PathBuf,
+    /// [default: this host's after `roo init`, otherwise data]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -35,9 +36,11 @@ impl LostArguments {
     /// Prints the records. The result is always `true`, because damage is an error.
     pub(super) fn run(&self, out: &mut dyn Write) -> Result<bool> {
         let mut report = Report::new(out, self.json, self.keys.disk()?);
-        let (files, root) = (self.data_dir.join(VERSION_DIR), self.data_dir.display());
-        let dirs = match branch_point(&OsDisk, &self.data_dir) {
-            Some(_) => vec![self.data_dir.clone()],
+        let (data_dir, logs) = super::server_directories(self.data_dir.as_deref())?;
+        let log_dir = logs.unwrap_or(data_dir);
+        let (files, root) = (log_dir.join(VERSION_DIR), log_dir.display());
+        let dirs = match branch_point(&OsDisk, &log_dir) {
+            Some(_) => vec![log_dir.clone()],
             None => lost_directories(&OsDisk, &files),
         };
         if dirs.is_empty() {
@@ -47,7 +50,7 @@ impl LostArguments {
             );
             report.line(
                 || format!("{root}: no lost writes"),
-                || json!({ "directory": self.data_dir, "records": 0 }),
+                || json!({ "directory": log_dir, "records": 0 }),
             )?;
         }
         for dir in dirs {
