@@ -95,6 +95,12 @@ fn pss_keys(dir: &Path) -> Result<()> {
         let error = error.context("another CA's certificate was accepted")?;
         ensure!(error.to_string().contains("BadSignature"), "{error}");
     }
+    let long_salt = new.replace("saltlen:digest", "saltlen:max");
+    let files = "-keyout pss.pem -out pss.pem -subj /CN=localhost -CA pss-ca.pem";
+    openssl(dir, &format!("{long_salt} -sha384 {files}"))?;
+    let error = connect(&server, &dir.join("pss-ca.pem")).err();
+    let error = error.context("a salt that is longer than the hash was accepted")?;
+    ensure!(error.to_string().contains("as long as the hash"), "{error}");
     keytool(
         dir,
         "-genkeypair -keyalg RSASSA-PSS -keysize 2048 -dname CN=localhost -keystore pss.p12",
