@@ -158,6 +158,17 @@ fn commands_for_files_do_not_mistake_another_directory_for_the_hosts() {
 }
 
 #[test]
+fn a_joining_host_does_not_report_its_own_removal() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (_server, join) = a.init();
+    let joined = b.start(&join);
+    joined.await_log("the members changed: added server 2");
+    joined.signal("KILL");
+    let Output { out, err, .. } = joined.ended();
+    assert!(!(out + &err).contains("removed server"), "{err}");
+}
+
+#[test]
 fn a_removed_host_says_that_it_has_no_vote() {
     let [a, b] = [(); 2].map(|()| Host::new());
     let (_server, join) = a.init();
