@@ -194,8 +194,8 @@ impl Server {
         let Some(zab) = &self.zab else {
             return;
         };
-        self.lease.max_ms = zab.config().sync_timeout_ms();
         if self.sessions.connections().next().is_none() {
+            self.lease.max_ms = zab.config().sync_timeout_ms();
             self.lease.since = self.now;
         }
         self.lease.since = self.lease.since.min(self.now);

@@ -163,6 +163,19 @@ fn after_a_slow_renewal_sync_limit_counts_from_its_arrival_and_the_timeout_from_
 }
 
 #[test]
+fn a_new_leader_does_not_shorten_a_lease() {
+    let mut learner = interrupted(&[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
+    let at = learner.now;
+    learner.run(200, |learner| learner.ping(1));
+    learner.hear_leader(ToLearner::Renewed { at });
+    let lease = learner.replica.lease();
+    learner.loses_link();
+    learner.rejoins(2, PeerKind::RooKeeper, &[]);
+    assert_eq!(learner.replica.lease(), lease);
+}
+
+#[test]
 fn a_late_renewal_does_not_revive_a_lease() {
     let mut learner = interrupted(&[]);
     learner.rejoins(1, PeerKind::RooKeeper, &[]);
