@@ -281,7 +281,8 @@ impl Learner {
             }
             ToLearner::SyncDone => self.syncs_done += 1,
             ToLearner::Renewed { at } if self.lease_requested_at.is_some() => {
-                server.renew_lease(at)
+                server.renew_lease(at);
+                server.zab_event(roo_zab::Event::LeaderAnswered { sent_at: at });
             }
             ToLearner::Renewed { .. } => {}
             // `Replica::on_leader_message` handles digest messages, whatever the role.

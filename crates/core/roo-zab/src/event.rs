@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::ids::{ServerId, Time, Zxid};
 
 use crate::batch::Batch;
 use crate::effect::TransferReason;
@@ -90,6 +90,9 @@ pub enum Event {
     /// This server was suspended, for example by a stopped process or a VM migration. Messages that
     /// arrived in the meantime are still unread, so no peer counts as silent for the next tick.
     ProcessPaused,
+    /// The leader has answered a request that this learner sent at `sent_at`. A caller that reports
+    /// this must send such a request at every heartbeat, because they measure the link's delay.
+    LeaderAnswered { sent_at: Time },
     /// All appended records up to `upto` are durable.
     LogDurable {
         /// The last durable record.

@@ -100,6 +100,9 @@ pub(crate) struct Learner {
     last_pong_at: Time,
     /// The timeout in the leader's last ping.
     timeout_ms: Option<u64>,
+    /// When this server sent the last request that the leader has answered, or when it resumed
+    /// after a pause; see [`crate::Event::LeaderAnswered`].
+    pub(crate) answered_until: Option<Time>,
     /// Whether the leader had a quorum without this server at its last heartbeat.
     pub(crate) is_dispensable: bool,
     /// Why the leader steps down, if it names a successor.
@@ -158,6 +161,7 @@ impl Learner {
             report_progress_at: server.in_ticks(1),
             last_pong_at: server.now,
             timeout_ms: None,
+            answered_until: None,
             is_dispensable: false,
             transfer_reason: TransferReason::Reconfiguration,
             deferred_packets: VecDeque::new(),
@@ -253,6 +257,21 @@ impl Learner {
     pub(crate) fn extend_deadlines(&mut self, server: &Server) {
         let missing_ms = server.in_ticks(1).millis_since(self.silent_at(server));
         self.last_activity_at = Time(self.last_activity_at.0.saturating_add(missing_ms));
+        self.answered_until = self.answered_until.and(Some(server.now));
+    }
+
+    /// After how many ms of silence the leader counts as failed; `None` if only `syncLimit` applies.
+    ///
+    /// On a congested link, TCP can stall for a whole round trip, and the pings that announce a
+    /// longer timeout are stuck, too. So the timeout also grows by twice the delay that the
+    /// leader's answers had while it was still sending, beyond the configured timeout.
+    fn silence_timeout_ms(&self, server: &Server) -> Option<u64> {
+        let delay_ms = self
+            .answered_until
+            .map_or(0, |at| self.last_activity_at.millis_since(at));
+        let overdue_ms = delay_ms.checked_sub(server.config.heartbeat_timeout_ms);
+        let least_ms = overdue_ms.map_or(0, |ms| server.config.timeout_for_delay_ms(ms));
+        self.timeout_ms.map(|ms| ms.max(least_ms))
     }
 
     pub(crate) fn on_deadline(
@@ -287,7 +306,11 @@ impl Learner {
         let silent_ms = config
             .heartbeats_ms(self.missed_heartbeats)
             .saturating_sub(grace_ms);
-        if is_silent && self.timeout_ms.is_some_and(|ms| silent_ms >= ms) {
+        if is_silent
+            && self
+                .silence_timeout_ms(server)
+                .is_some_and(|ms| silent_ms >= ms)
+        {
             server
                 .connectivity
                 .mark_unreachable_and_redial(self.leader, effects);

@@ -218,6 +218,12 @@ impl Zab {
         }
     }
 
+    fn on_leader_answered(&mut self, sent_at: Time) {
+        if let RoleState::Learning(learner) = &mut self.role_state {
+            learner.answered_until = learner.answered_until.max(Some(sent_at));
+        }
+    }
+
     fn dispatch(&mut self, event: Event, effects: &mut Vec<Effect>) -> NextRole {
         match event {
             Event::Reachable { peer, connect_ms } => self.on_reachable(peer, connect_ms, effects),
@@ -234,6 +240,7 @@ impl Zab {
             Event::LinkClosed { link } => return self.on_closed(link, effects),
             Event::Received { link, message } => return self.on_received(link, message, effects),
             Event::Receiving { link } => self.on_receiving(link, effects),
+            Event::LeaderAnswered { sent_at } => self.on_leader_answered(sent_at),
             Event::Propose { batch } => {
                 let RoleState::Leading(leader) = &mut self.role_state else {
                     panic!(

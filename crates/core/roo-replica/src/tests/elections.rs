@@ -176,6 +176,37 @@ fn a_new_leader_does_not_shorten_a_lease() {
 }
 
 #[test]
+fn a_follower_waits_longer_for_a_leader_whose_answers_were_late() {
+    let ping = |learner: &mut Server| {
+        learner.receive(Message::Ping {
+            round: 1,
+            zxid: Zxid::new(1, 0),
+            witnessed: WitnessedZxids::new(),
+            timeout_ms: Some(1000),
+        });
+    };
+    let is_following = |it: &Server| {
+        it.replica
+            .server
+            .zab
+            .as_ref()
+            .unwrap()
+            .leader_link()
+            .is_some()
+    };
+    for (delay_ms, timeout_ms) in [(500, 1000), (6000, LEASE_MS)] {
+        let mut learner = interrupted(&[]);
+        learner.rejoins(1, PeerKind::RooKeeper, &[]);
+        learner.hear_leader(ToLearner::Renewed { at: learner.now });
+        learner.run(delay_ms, ping);
+        learner.run(timeout_ms - 501, |_| {});
+        assert!(is_following(&learner), "{delay_ms}");
+        learner.run(1001, |_| {});
+        assert!(!is_following(&learner), "{delay_ms}");
+    }
+}
+
+#[test]
 fn a_late_renewal_does_not_revive_a_lease() {
     let mut learner = interrupted(&[]);
     learner.rejoins(1, PeerKind::RooKeeper, &[]);
