@@ -148,7 +148,22 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "growing-backlog",
         description: "a write of 16 KB is followed by more than links of 128 kbit/s can carry",
-        script: growing_backlog,
+        script: |trial| {
+            let leader = trial.begin()?;
+            build_backlog(trial, leader, &[&[16_000][..], &[900; 39]].concat())
+        },
+        ..Scenario::HARMLESS
+    },
+    Scenario {
+        name: "long-backlog",
+        description: "a follower's client writes what links of 128 kbit/s can carry in `syncLimit`",
+        script: |trial| {
+            let leader = trial.begin()?;
+            build_backlog(trial, trial.cluster.others(leader)[0], &[2000; 80])
+        },
+        session_ms: 40_000,
+        // TCP's stalls decide the longest gap: Apache's own varies from 3 to 8 s.
+        noise_ms: 4000,
         ..Scenario::HARMLESS
     },
     Scenario {
@@ -287,18 +302,18 @@ fn run_schedule(trial: &mut Trial) -> Result<()> {
     trial.cluster.heal()
 }
 
-fn growing_backlog(trial: &mut Trial) -> Result<()> {
+/// Slows the links down to 128 kbit/s, and sends writes of these sizes without waiting for replies.
+fn build_backlog(trial: &mut Trial, server: u8, sizes: &[usize]) -> Result<()> {
     trial.cluster.network.set_throttled_rate(128)?;
-    let leader = trial.begin()?;
-    let mut session = trial.session(leader)?;
+    let mut session = trial.session(server)?;
     session.ensure_node("/large")?;
     trial.cluster.network.throttle(ALL, ALL)?;
-    for xid in 1..=40 {
-        let value = vec![1; if xid == 1 { 16_000 } else { 900 }];
-        session.send(xid, op::SET_DATA, &wire::set("/large", &value))?;
+    let mut writes = (1..).zip(sizes);
+    for (xid, size) in writes.clone() {
+        session.send(xid, op::SET_DATA, &wire::set("/large", &vec![1; *size]))?;
         pause(Duration::from_millis(50));
     }
-    let has_all = (1..=40).all(|xid| session.receive(xid).is_ok_and(|reply| reply.error == 0));
+    let has_all = writes.all(|(xid, _)| session.receive(xid).is_ok_and(|reply| reply.error == 0));
     trial.require(has_all, "some of the writes fail");
     Ok(())
 }
