@@ -263,14 +263,17 @@ impl Learner {
     /// After how many ms of silence the leader counts as failed; `None` if only `syncLimit` applies.
     ///
     /// On a congested link, TCP can stall for a whole round trip, and the pings that announce a
-    /// longer timeout are stuck, too. So the timeout also grows by twice the delay that the
-    /// leader's answers had while it was still sending, beyond the configured timeout.
+    /// longer timeout are stuck, too. So this server also derives a timeout from how overdue the
+    /// leader's answers were while it was still sending. That counts double, because the backlog
+    /// may have grown since those requests were sent.
     fn silence_timeout_ms(&self, server: &Server) -> Option<u64> {
         let delay_ms = self
             .answered_until
             .map_or(0, |at| self.last_activity_at.millis_since(at));
         let overdue_ms = delay_ms.checked_sub(server.config.heartbeat_timeout_ms);
-        let least_ms = overdue_ms.map_or(0, |ms| server.config.timeout_for_delay_ms(ms));
+        let least_ms = overdue_ms.map_or(0, |ms| {
+            server.config.timeout_for_delay_ms(ms.saturating_mul(2))
+        });
         self.timeout_ms.map(|ms| ms.max(least_ms))
     }
 
