@@ -155,6 +155,10 @@ fn commands_for_files_do_not_mistake_another_directory_for_the_hosts() {
     .unwrap();
     assert!(host.run("log show /shop").out.contains("opened"));
     assert!(host.run("log lost").out.contains("moved: no lost writes"));
+
+    fs::create_dir(host.home.path().join("data/version-2")).unwrap();
+    host.run("log show /shop --data-dir data")
+        .refused(1, "--logs");
 }
 
 #[test]

@@ -117,7 +117,15 @@ impl ShowArguments {
         })?;
         let Some(oldest) = logs_start else {
             let when = self.at.map_or("", |_| " from that time");
-            bail!("there are no changes{when} in {}", source.path.display());
+            let is_data_dir = source.path.join(roo_store::data_dir::VERSION_DIR).is_dir();
+            let hint = match is_data_dir && source.logs.is_none() {
+                true => "; with a dataLogDir, name both directories: --data-dir and --logs",
+                false => "",
+            };
+            bail!(
+                "there are no changes{when} in {}{hint}",
+                source.path.display()
+            );
         };
         let found = selection.changes;
         let clients = self.clients(&source.path, &found)?;
