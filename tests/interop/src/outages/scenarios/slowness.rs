@@ -156,14 +156,16 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "long-backlog",
-        description: "a follower's client writes what links of 128 kbit/s can carry in `syncLimit`",
+        description: "a follower's writes gradually grow to over twice what links of 128 kbit/s carry",
         script: |trial| {
             let leader = trial.begin()?;
-            build_backlog(trial, trial.cluster.others(leader)[0], &[2000; 80])
+            // After a sudden burst, it's a matter of chance whether either server drops clients.
+            let sizes = Vec::from_iter((0..128).map(|step| 500 + 12 * step));
+            build_backlog(trial, trial.cluster.others(leader)[0], &sizes)
         },
         session_ms: 40_000,
-        // TCP's stalls decide the longest gap: Apache's own varies from 3 to 8 s.
-        noise_ms: 4000,
+        // TCP's stalls decide the longest gap: Apache's own varies from 2 to 7 s.
+        noise_ms: 5000,
         ..Scenario::HARMLESS
     },
     Scenario {
