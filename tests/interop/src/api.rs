@@ -83,6 +83,8 @@ fn test_randomly(seed: Option<u64>, python: &Path, description: &Path, url: &str
     command.args(["--url", url, "--no-color", "--generation-database", "none"]);
     command.args(["--phases", "examples,coverage,fuzzing"]);
     command.args(["--max-examples", "50", "--continue-on-failure"]);
+    // This check times the generator, and so fails on a busy machine.
+    command.args(["--suppress-health-check", "too_slow"]);
     if let Some(seed) = seed {
         command.args(["--seed", &seed.to_string()]);
     }
