@@ -411,14 +411,15 @@ fn serve(
     }
     let data_dir = config.data_dir.clone();
     let format = config.log_format;
-    let mut signals = match signals::listen() {
+    let is_stopping = Arc::default();
+    let mut signals = match signals::listen(&is_stopping) {
         Ok(signals) => signals,
         Err(error) => {
             logging::fail(format, &format!("cannot listen for signals: {error}"));
             return exit_with(1);
         }
     };
-    let running = match ServerWithHttp::start(config, events) {
+    let running = match ServerWithHttp::start(config, events, &is_stopping) {
         Ok(running) => running,
         Err(error) => {
             logging::fail(format, &error);

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use roo_config::ServerConfig;
 use roo_gateway::Gateway;
@@ -52,7 +53,11 @@ impl ServerWithHttp {
     ///
     /// # Errors
     /// When a file or port is unavailable, or the data is damaged.
-    pub fn start(config: ServerConfig, events: Arc<EventLog>) -> Result<Self, StartError> {
+    pub fn start(
+        config: ServerConfig,
+        events: Arc<EventLog>,
+        is_stopping: &AtomicBool,
+    ) -> Result<Self, StartError> {
         // Bind first, to report a port in use before a long load.
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
@@ -60,7 +65,7 @@ impl ServerWithHttp {
         let join = HttpServer::start_join(bound.config())?;
         // Attach the backend in this callback, before clients are served: callers treat a response
         // on the client port as a sign that the HTTP ports are ready.
-        let (server, (backend, tunnels)) = bound.start(events, |server| {
+        let (server, (backend, tunnels)) = bound.start(events, is_stopping, |server| {
             let admin = server.admin();
             let gateway = gateway::new(&admin.shared, &admin.config);
             let backend = Backend {

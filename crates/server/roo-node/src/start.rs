@@ -14,7 +14,7 @@ use roo_base::limits;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{Time, WallTime};
 use roo_proto::lineage::Lineage;
-use roo_proto::recovery::{Cause, Recovering};
+use roo_proto::recovery::{Cause, ClusterId, Recovering};
 use roo_replica::Replica;
 use roo_replica::durable_log::DurableLog;
 use roo_replica::peer_message::proposal_of;
@@ -125,6 +125,23 @@ impl Startup {
             on_damage,
             plan,
         })
+    }
+
+    /// Why [`Self::load`] would refuse a member's log directory, if the other servers could make up for it.
+    #[must_use]
+    pub const fn lost_logs(&self) -> Option<&StoreError> {
+        self.plan.lost_logs.as_ref()
+    }
+
+    /// See [`StartPlan::give_up_logs`].
+    pub fn give_up_logs(&mut self) {
+        self.plan.give_up_logs();
+    }
+
+    /// The cluster id of the server's data.
+    #[must_use]
+    pub const fn cluster_id(&self) -> ClusterId {
+        self.plan.meta.cluster.id
     }
 
     /// Verifies the files, and passes the history to `loader`.

@@ -6,6 +6,7 @@
 //! - [`member`][]: sets up Zab and the links to other servers, which `peer_logins` authenticates
 //! - [`peer_inbox`][]: messages from other servers
 //! - `forced_recovery`: carries out `roo recover` with the other servers
+//! - `lost_logs`: asks the other servers whether this one may start without its logs
 //! - `key_exchange`: gives all members the key for session passwords
 //! - `history_thread`: reads the log for learners
 //! - `salvage_thread`: rebuilds a damaged log together with the other servers
@@ -17,6 +18,7 @@ pub(crate) mod forced_recovery;
 pub(crate) mod history_thread;
 pub(crate) mod keep_alive;
 pub(crate) mod key_exchange;
+pub(crate) mod lost_logs;
 pub mod member;
 pub mod peer_inbox;
 mod peer_logins;

@@ -11,7 +11,7 @@ mod session_passwords;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
@@ -49,12 +49,12 @@ use crate::client::administration::{Call, WordRequest};
 use crate::client::io_thread::{IoThread, WAKE};
 use crate::client::listener::{ClientListener, ClientPorts};
 use crate::replication::history_thread::HistoryThread;
-use crate::replication::key_exchange;
 use crate::replication::member::{self, Peers};
 use crate::replication::peer_inbox::SliceChannel;
 use crate::replication::replica_loop::ReplicaLoop;
 use crate::replication::replica_metrics::ReplicaMetrics;
 use crate::replication::salvage_thread::SalvageThread;
+use crate::replication::{key_exchange, lost_logs};
 use crate::shared::applied_state::AppliedState;
 use crate::shared::backup_state::BackupState;
 use crate::shared::clients::Clients;
@@ -143,7 +143,8 @@ impl BoundServer {
     }
 
     /// Starts the server. When this returns, it accepts clients. `events` has the recent warnings
-    /// and errors, which the caller's logger collects for operators.
+    /// and errors, which the caller's logger collects for operators. Setting `is_stopping` makes a start
+    /// fail that would otherwise wait for other servers.
     ///
     /// Calls `before_clients` when everything else is running, and returns its result. The client
     /// ports don't respond until it returns, so it must not wait for a client's request.
@@ -153,6 +154,7 @@ impl BoundServer {
     pub fn start<T>(
         self,
         events: Arc<EventLog>,
+        is_stopping: &AtomicBool,
         before_clients: impl FnOnce(&RunningServer) -> T,
     ) -> Result<(RunningServer, T), StartError> {
         let mut dir = open_dir(&self.config, self.disk.as_ref())?;
@@ -160,7 +162,7 @@ impl BoundServer {
         let clock = Clock::new();
         let audit = AuditThread::start(&self.config, clock)?;
         let log = audit.as_ref().map(|audit| Arc::clone(&audit.log));
-        let started = self.load(dir, clock, log, events);
+        let started = self.load(dir, clock, log, events, is_stopping);
         let mut started = started.and_then(|(server, io_threads)| {
             let mut server = RunningServer {
                 _locks: locks,
@@ -191,14 +193,14 @@ impl BoundServer {
         clock: Clock,
         audit_log: Option<Arc<AuditLog>>,
         events: Arc<EventLog>,
+        is_stopping: &AtomicBool,
     ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (mut config, disk) = (self.config, self.disk);
-        let StoredData {
-            trust,
-            passwords,
-            node,
-            loaded,
-        } = StoredData::read(&mut config, &disk, &dir, clock, OnDamage::Recover)?;
+        let mut startup = StoredData::plan(&mut config, &disk, &dir, clock, OnDamage::Recover)?;
+        let audit = audit_log.as_ref();
+        lost_logs::give_up_if_safe(&mut startup, &config, &disk, audit, is_stopping)?;
+        let data = StoredData::load(&config, &disk, &dir, startup)?;
+        let (trust, passwords, node, loaded) = (data.trust, data.passwords, data.node, data.loaded);
         let (last, health) = (node.store.last(), node.store.health().clone());
         let (polls, io) = io_parts(&config)?;
         let (mut node, worker) = node.finish(TreeSummary::of(&loaded.state))?;
@@ -268,7 +270,8 @@ impl RunningServer {
     /// # Errors
     /// When a file or port is unavailable, or the data is damaged.
     pub fn start(config: ServerConfig) -> Result<Self, StartError> {
-        let (server, ()) = BoundServer::new(config)?.start(Arc::default(), |_| {})?;
+        let (server, ()) =
+            BoundServer::new(config)?.start(Arc::default(), &false.into(), |_| {})?;
         Ok(server)
     }
 

@@ -21,8 +21,15 @@ use crate::{small_file, state_file};
 
 /// The name of the file in a separate log directory.
 pub const PAIR_FILE: &str = "roo.pair";
-const IF_GONE: &str = "If the files are gone for good, run `roo recover zoo.cfg`, on a member of an ensemble \
-                       with --rejoin";
+const IF_GONE: &str = "If the files are gone for good, run `roo recover zoo.cfg`; for a member of an ensemble, \
+                       add --rejoin";
+/// The bits of a pair id that stay when the logs move, so that a server knows its former directories.
+const OWNER_BITS: u64 = u64::MAX << 32;
+
+/// The pair id for the log directory that succeeds the one with the id `previous`.
+pub(crate) const fn next_pair_id(previous: u64, random: u64) -> u64 {
+    previous & OWNER_BITS | random & !OWNER_BITS
+}
 
 /// Where the logs are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +124,14 @@ impl Layout {
     pub(crate) fn matches(&self, meta: &Meta) -> bool {
         let is_paired = matches!(self.pair_id, Ok(Some(id)) if id == meta.pair_id);
         meta.logs == self.location && (is_paired || self.location == LogLocation::InDataDir)
+    }
+
+    /// Whether a server can do no better than to continue in this log directory: it's empty or one of its
+    /// former ones, and no newer logs are in sight.
+    pub(crate) fn is_best_available(&self, meta: &Meta) -> bool {
+        let is_former =
+            matches!(self.pair_id, Ok(Some(id)) if (id ^ meta.pair_id) & OWNER_BITS == 0);
+        self.newer_log_dir.is_none() && (!self.has_logs || is_former)
     }
 
     /// Fails if a directory looks unmounted, outdated or like another server's, so that a start would lose

@@ -1,6 +1,8 @@
 //! Handles signals while the server is running. SIGINT or SIGTERM starts a graceful shutdown, and a
 //! second one exits immediately. SIGHUP reloads the configuration and certificates.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::{io, process, thread};
 
 use roo_config::parse::Settings;
@@ -11,8 +13,12 @@ use signal_hook::iterator::Signals;
 use super::logging::{self, LogLevel};
 use super::{ServerArguments, configure};
 
-/// Listens for the signals that would otherwise kill the process.
-pub(super) fn listen() -> io::Result<Signals> {
+/// Listens for the signals that would otherwise kill the process. SIGINT and SIGTERM also set
+/// `is_stopping`, for a server that is still starting.
+pub(super) fn listen(is_stopping: &Arc<AtomicBool>) -> io::Result<Signals> {
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(is_stopping))?;
+    }
     Signals::new([SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2])
 }
 

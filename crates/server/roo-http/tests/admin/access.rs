@@ -131,7 +131,7 @@ impl Deployment {
             ..TlsSettings::default()
         };
         config.admin.certificates = Some(Arc::new(ServerTls::load(tls).unwrap().0));
-        let running = ServerWithHttp::start(config.clone(), Arc::default()).unwrap();
+        let running = ServerWithHttp::start(config.clone(), Arc::default(), &false.into()).unwrap();
         let deployment = Self {
             plain: running.server.address(),
             secure: running.server.secure_address().unwrap(),

@@ -36,7 +36,7 @@ impl Server {
         let mut config = testing::local(dir.path());
         config.admin.address = Some(FREE);
         change(&mut config);
-        let running = ServerWithHttp::start(config, Arc::default()).unwrap();
+        let running = ServerWithHttp::start(config, Arc::default(), &false.into()).unwrap();
         Self {
             address: running.admin_address().unwrap(),
             clients: running.server.address().unwrap(),

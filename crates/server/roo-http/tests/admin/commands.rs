@@ -99,7 +99,7 @@ fn only_a_port_that_the_operator_has_chosen_must_be_free() {
         let mut config = testing::local(&dir.path().join(is_port_chosen.to_string()));
         config.admin.address = Some(taken.local_addr().unwrap());
         config.admin.is_port_chosen = is_port_chosen;
-        ServerWithHttp::start(config, Arc::default())
+        ServerWithHttp::start(config, Arc::default(), &false.into())
     };
     let server = start(false).unwrap();
     assert_eq!(server.admin_address(), None);

@@ -29,7 +29,7 @@ use crate::shared::inbox::{self, Input};
 use crate::storage::node_config;
 
 /// Asks for the server's [`Answer`].
-const SUMMARY: &[u8] = b"recover: summary";
+pub(super) const SUMMARY: &[u8] = b"recover: summary";
 /// Asks the server to fetch the caller's order and to carry it out. The response says whether it has.
 const ANNOUNCE: &[u8] = b"recover: announce";
 /// Asks for the [`Answers`] that an operator has just accepted on the server.
@@ -187,6 +187,6 @@ fn ask(shared: &Shared, to: ServerId, query: &'static [u8]) -> Option<Receiver<B
 }
 
 /// Waits for a response. The links give up after a few seconds.
-fn receive<T: DeserializeOwned>(response: Option<Receiver<Bytes>>) -> Option<T> {
+pub(super) fn receive<T: DeserializeOwned>(response: Option<Receiver<Bytes>>) -> Option<T> {
     serde_json::from_slice(&response?.blocking_recv().ok()?).ok()
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership::with_configured_servers;
+use roo_peer::login::Logins;
 use roo_peer::secret::SecretConfig;
 use roo_peer::{ClientPortNumbers, Joiners, Listen, Parameters, PeerEvents, PeerLinks};
 use roo_proto::ensemble::{Ensemble, fingerprint};
@@ -154,23 +155,10 @@ pub fn connect(
     shared: &Arc<Shared>,
 ) -> Result<Peers, StartError> {
     let inbox = Arc::new(PeerInbox::new(Arc::clone(shared)));
-    let mut parameters = parameters(config, member);
-    parameters.shared_secret = trust;
-    let (logins, keytab) = peer_logins::start(&member.login, &config.auth, shared)?;
-    parameters.logins = logins;
-    let events: Arc<dyn PeerEvents> = Arc::<PeerInbox>::clone(&inbox);
-    let configured = member.configured.clone();
-    let servers = with_configured_servers(configured.as_ref(), &member.ensemble);
-    // Without `reconfigEnabled`, the pending list is the configured one.
-    let pending_list = member.pending_list.clone().filter(|_| configured.is_none());
-    let servers = with_pending_servers(pending_list.as_ref(), &servers);
-    let certificates = member.certificates.as_ref();
-    let tls = certificates.map(|certificates| certificates.links());
-    let links = PeerLinks::start(parameters, &servers, tls, events)?;
-    if let Some(name) = &member.name {
-        links.set_identity(fingerprint(name));
-    }
-    let links = Arc::new(links);
+    let (audit_log, sasl) = (shared.audit_log.as_ref(), shared.sasl.as_deref());
+    let (logins, keytab) = peer_logins::start(&member.login, &config.auth, audit_log, sasl)?;
+    let events = Arc::<PeerInbox>::clone(&inbox);
+    let links = Arc::new(start_links(config, member, trust, logins, events)?);
     shared.ensemble.links.get_or_init(|| Arc::downgrade(&links));
     let announcer = Arc::clone(&links);
     shared
@@ -180,10 +168,38 @@ pub fn connect(
     Ok(Peers {
         links,
         inbox,
-        configured,
-        pending_list,
+        configured: member.configured.clone(),
+        pending_list: pending_list(member).cloned(),
         _keytab: keytab,
     })
+}
+
+/// Opens the peer port, and dials every server that the files or the configuration name.
+pub(super) fn start_links(
+    config: &ServerConfig,
+    member: &EnsembleConfig,
+    trust: Option<SecretConfig>,
+    logins: Option<Logins>,
+    events: Arc<dyn PeerEvents>,
+) -> Result<PeerLinks, StartError> {
+    let mut parameters = parameters(config, member);
+    parameters.shared_secret = trust;
+    parameters.logins = logins;
+    let servers = with_configured_servers(member.configured.as_ref(), &member.ensemble);
+    let servers = with_pending_servers(pending_list(member), &servers);
+    let certificates = member.certificates.as_ref();
+    let tls = certificates.map(|certificates| certificates.links());
+    let links = PeerLinks::start(parameters, &servers, tls, events)?;
+    if let Some(name) = &member.name {
+        links.set_identity(fingerprint(name));
+    }
+    Ok(links)
+}
+
+fn pending_list(member: &EnsembleConfig) -> Option<&Ensemble> {
+    // Without `reconfigEnabled`, the pending list is the configured one.
+    let list = member.pending_list.as_ref();
+    list.filter(|_| member.configured.is_none())
 }
 
 fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {

@@ -18,7 +18,6 @@ use roo_telemetry::audit::AuditLog;
 use roo_telemetry::audit::line::Outcome;
 
 use crate::security::kerberos::KeytabFile;
-use crate::shared::Shared;
 use crate::start_error::StartError;
 
 /// Sets up authentication between servers. Returns the logins (`None` if they are disabled) and,
@@ -27,7 +26,8 @@ use crate::start_error::StartError;
 pub(crate) fn start(
     config: &PeerLoginConfig,
     auth: &AuthSettings,
-    shared: &Shared,
+    audit_log: Option<&Arc<AuditLog>>,
+    for_clients: Option<&SaslServer>,
 ) -> Result<(Option<Logins>, Option<Sender<()>>), StartError> {
     if !config.is_enabled {
         return Ok((None, None));
@@ -38,7 +38,7 @@ pub(crate) fn start(
                 login: login.clone(),
                 service: config.service_principal.clone(),
                 krb5_conf: auth.krb5_conf.clone(),
-                audit_log: shared.audit_log.clone(),
+                audit_log: audit_log.cloned(),
             });
             Some(OwnCredentials::Kerberos(Arc::new(Tickets::new(source))))
         }
@@ -53,7 +53,7 @@ pub(crate) fn start(
     // The rules that map principals to names are meant for clients. Between servers, they could map
     // any principal to a server's name.
     kerberos.names.rules.clear();
-    if let Some(for_clients) = shared.sasl.as_deref().and_then(SaslServer::kerberos) {
+    if let Some(for_clients) = for_clients.and_then(SaslServer::kerberos) {
         kerberos.acceptor.share_replay_cache(&for_clients.acceptor);
     }
     let random = random().map_err(roo_peer::StartError::Random)?;

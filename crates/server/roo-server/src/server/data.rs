@@ -60,7 +60,7 @@ pub(super) struct StoredData {
 }
 
 impl StoredData {
-    /// Reads the files, and updates `config` with the ensemble that they record.
+    /// Does [`Self::plan`] and [`Self::load`].
     pub(super) fn read(
         config: &mut ServerConfig,
         disk: &Arc<dyn Disk>,
@@ -68,6 +68,18 @@ impl StoredData {
         clock: Clock,
         on_damage: OnDamage,
     ) -> Result<Self, StartError> {
+        let startup = Self::plan(config, disk, dir, clock, on_damage)?;
+        Self::load(config, disk, dir, startup)
+    }
+
+    /// Reads the metadata files, and updates `config` with the ensemble that they record.
+    pub(super) fn plan(
+        config: &mut ServerConfig,
+        disk: &Arc<dyn Disk>,
+        dir: &DataDir,
+        clock: Clock,
+        on_damage: OnDamage,
+    ) -> Result<Startup, StartError> {
         let environment = Environment {
             now: clock.wall(),
             directory_ids: [random(), random()],
@@ -93,6 +105,16 @@ impl StoredData {
             member.configured = decided.configured;
             member.pending_list = decided.pending_list;
         }
+        Ok(startup)
+    }
+
+    /// Loads the history and the secrets.
+    pub(super) fn load(
+        config: &ServerConfig,
+        disk: &Arc<dyn Disk>,
+        dir: &DataDir,
+        startup: Startup,
+    ) -> Result<Self, StartError> {
         // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;
         let mut loader = TreeLoader::new(disk.as_ref(), dir, load_settings(config));

@@ -42,8 +42,8 @@ const MAX_FOREIGN_EPOCHS: u32 = 1 << 19;
 /// moves the rest aside, and is recovering.
 ///
 /// # Errors
-/// If a standalone server's data is damaged; nothing is changed then. Also if the disk fails, a
-/// file is inaccessible, or the server has needed too many repairs.
+/// If a standalone server's data is damaged, or the plan has [`StartPlan::lost_logs`]; nothing is changed
+/// then. Also if the disk fails, a file is inaccessible, or the server has needed too many repairs.
 pub fn open(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
@@ -51,6 +51,15 @@ pub fn open(
     plan: StartPlan,
     loader: &mut dyn Loader,
 ) -> Result<(Store, OpenReport), StoreError> {
+    if let Some(error) = plan.lost_logs {
+        return Err(error);
+    }
+    if plan.gives_up_logs {
+        // New logs beside those of a former directory would leave a hole in the history, which Apache's
+        // server would pass on to its learners.
+        let mut old = ReplacedFiles::new(disk.as_ref(), dir, Reason::Replaced, &settings.date)?;
+        move_logs(disk.as_ref(), dir, |_| true, &mut old)?;
+    }
     let mut start = Startup::new(disk, dir, settings, plan);
     let expected = start.expected_logs();
     let mut scan = scan(disk, dir, settings, expected, loader)?;

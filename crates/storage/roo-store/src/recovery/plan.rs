@@ -11,7 +11,7 @@ use crate::disk::Disk;
 use crate::epoch_file::{self, EpochFile};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::health::MAX_FINDINGS;
-use crate::log_location::{Layout, LogLocation};
+use crate::log_location::{Layout, LogLocation, next_pair_id};
 use crate::meta::{self, ClusterRecord, Meta};
 use crate::metadata_file;
 use crate::state_file::{self, StoredState};
@@ -129,6 +129,11 @@ pub struct StartPlan {
     pub is_forced: bool,
     /// The caller sets this to remove the dynamic configuration in `dataDir`.
     pub forgets_dynamic_config: bool,
+    /// Why a member's log directory isn't the one that it last used. This ends the start, unless the caller
+    /// calls [`Self::give_up_logs`].
+    pub lost_logs: Option<StoreError>,
+    /// Whether [`Self::give_up_logs`] has cleared [`Self::lost_logs`].
+    pub(super) gives_up_logs: bool,
     /// A random number, for a former member that continues its last epoch as a standalone server.
     pub(super) epoch_token: u64,
     /// The content of `roo.state`, if it's intact.
@@ -177,6 +182,8 @@ impl StartPlan {
             has_lost_membership: has_lost_both || has_lost_earlier,
             is_forced: inputs.is_forced,
             forgets_dynamic_config: false,
+            lost_logs: None,
+            gives_up_logs: false,
             epoch_token: inputs.random[0],
             state: files.state().cloned(),
             is_state_replaced: is_copy
@@ -194,9 +201,30 @@ impl StartPlan {
         if files.meta.is_ok()
             && let Err(error) = files.layout.check(files.meta())
         {
-            plan.refuse_unless_forced(error)?;
+            if let Some(before) = files.meta()
+                && files.layout.is_best_available(before)
+                && inputs.member.is_some()
+                && !inputs.is_forced
+            {
+                // The loss must remain visible until `roo.state` says that the server is recovering.
+                plan.meta.logs.clone_from(&before.logs);
+                plan.lost_logs = Some(error);
+            } else {
+                plan.refuse_unless_forced(error)?;
+            }
         }
         Ok(plan)
+    }
+
+    /// Lets a member recover from [`Self::lost_logs`] like from any damage.
+    ///
+    /// Call this only if a quorum without this server is intact. That quorum has every committed write, and
+    /// nothing else can prove that: the marks in `roo.state` may lag behind the lost logs by any amount.
+    pub fn give_up_logs(&mut self) {
+        if let Some(error) = self.lost_logs.take() {
+            self.recovery_reasons.push((Cause::Damage, error));
+            self.gives_up_logs = true;
+        }
     }
 
     fn note_damage(&mut self, files: &Files, dir: &DataDir) {
@@ -288,7 +316,8 @@ fn next_meta(files: &Files, is_copy: bool, inputs: PlanInputs) -> Meta {
         meta.logs = LogLocation::InDataDir;
     } else if !layout.matches(&meta) {
         // With a new id, the previous log directory no longer matches.
-        (meta.logs, meta.pair_id) = (LogLocation::Pending, inputs.random[1]);
+        meta.logs = LogLocation::Pending;
+        meta.pair_id = next_pair_id(meta.pair_id, inputs.random[1]);
     }
     meta
 }

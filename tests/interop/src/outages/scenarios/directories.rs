@@ -1,7 +1,7 @@
 //! An operator copies, moves, purges or loses data directories.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use roo_testkit::servers::{output_of, pause};
 use super::Scenario;
 use super::operator::{
     ALL, ELECTION_TIMEOUT, NODES, PREFIX, REFUSAL_TIME, SETTLING_TIME, SPARE, await_service,
-    check_nodes, copy, count_in_files, count_nodes, create_nodes, data_dir, kill_all,
-    recover_if_waiting, restart_and_check, serves_within, start, stop, wipe_all, write_and_kill,
-    write_nodes,
+    check_catches_up, check_nodes, copy, count_in_files, count_nodes, create_nodes, data_dir,
+    kill_all, recover_if_waiting, restart_and_check, serves_within, start, stop, wipe_all,
+    write_and_kill, write_nodes,
 };
 use crate::outages::trial::Trial;
 
@@ -62,6 +62,23 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "lost-logs",
         description: "two servers lose their logs, and the third its last record",
         script: lost_logs,
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "new-log-disk",
+        description: "all servers restart, one of them with a new disk for its `dataLogDir`",
+        script: |trial| {
+            write_to_log_disks(trial)?;
+            fs::remove_dir_all(log_disk(trial, 3))?;
+            restart_and_check(trial, ALL)?;
+            check_catches_up(trial, 3)
+        },
+        ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "unmounted-logs",
+        description: "all servers start without their log disks, and then again with them",
+        script: unmounted_logs,
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -256,6 +273,43 @@ fn lost_logs(trial: &mut Trial) -> Result<()> {
     start(trial, &[3, 2, 1])?;
     recover_if_waiting(trial, ALL)?;
     check_nodes(trial, ALL)
+}
+
+fn log_disk(trial: &Trial, id: u8) -> PathBuf {
+    data_dir(trial, id).with_extension("logs")
+}
+
+/// Like [`write_and_kill`], with a new ensemble whose servers have a separate `dataLogDir`.
+fn write_to_log_disks(trial: &mut Trial) -> Result<()> {
+    wipe_all(trial)?;
+    for id in ALL {
+        let line = format!("dataLogDir={}", log_disk(trial, *id).display());
+        trial.cluster.member(*id).configure(&[&line])?;
+    }
+    trial.cluster.start_all()?;
+    write_and_kill(trial)
+}
+
+fn unmounted_logs(trial: &mut Trial) -> Result<()> {
+    write_to_log_disks(trial)?;
+    let disks = Vec::from_iter(ALL.iter().map(|id| log_disk(trial, *id)));
+    for disk in &disks {
+        fs::rename(disk, disk.with_extension("unmounted"))?;
+    }
+    start(trial, ALL)?;
+    if let Some(leader) = trial.cluster.leader_within(ALL, REFUSAL_TIME) {
+        let count = count_nodes(trial, leader, PREFIX)?;
+        trial.require(
+            count == NODES,
+            format!("at first, they serve {count} of {NODES} nodes"),
+        );
+    }
+    trial.cluster.servers.kill_all()?;
+    for disk in &disks {
+        fs::remove_dir_all(disk)?;
+        fs::rename(disk.with_extension("unmounted"), disk)?;
+    }
+    restart_and_check(trial, ALL)
 }
 
 /// The two histories can't be merged, so a write only counts as lost if no file has it any more.

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use super::*;
 use crate::support::process::terminal;
-use crate::support::{copy, file_names};
+use crate::support::{Background, copy, file_names};
 
 const SERVES: &str = "The ensemble is serving.";
 
@@ -135,6 +135,98 @@ fn a_member_becomes_standalone_only_if_the_operator_accepts_that() {
     recover(&home, ACCEPT).assert_all(0, &["Start the server now"]);
     let server = Server::of(&home);
     assert_eq!(count(server.address), WRITES);
+}
+
+fn add_line(home: &Path, line: &str) {
+    let config = home.join("zoo.cfg");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(config, format!("{text}{line}\n")).unwrap();
+}
+
+/// Three servers with a separate `dataLogDir`, which have stored some writes and were then killed.
+fn killed_with_log_disks() -> ThreeServers {
+    let three = ThreeServers::new();
+    for home in [1, 2, 3].map(|id| three.home(id)) {
+        add_line(
+            &home,
+            &format!("dataLogDir={}", home.join("logs").display()),
+        );
+    }
+    let _running = three.start_all();
+    write(three.address(1), "a");
+    for id in 1..=3 {
+        assert_eq!(count(three.address(id)), WRITES);
+    }
+    three
+}
+
+fn unmount_logs(home: &Path) {
+    fs::rename(home.join("logs"), home.join("unmounted")).unwrap();
+}
+
+fn mount_logs(home: &Path) {
+    fs::remove_dir_all(home.join("logs")).unwrap();
+    fs::rename(home.join("unmounted"), home.join("logs")).unwrap();
+}
+
+#[test]
+fn a_member_recovers_without_its_log_disk_and_again_when_the_disk_returns() {
+    let three = killed_with_log_disks();
+    unmount_logs(&three.home(3));
+    let [_one, _two, third] = three.start_all();
+    third.await_log("If a disk should be mounted there");
+    write(three.address(3), "b");
+    drop(third);
+    mount_logs(&three.home(3));
+    let logs = three.home(3).join("logs");
+    let old = files_by_zxid(&logs, "log").unwrap();
+    let _third = three.start(3);
+    assert_eq!(count(three.address(3)), 2 * WRITES);
+    let mut names = file_names(&logs).into_iter();
+    let replaced = logs.join(names.find(|it| it.contains("replaced")).unwrap());
+    assert_eq!(file_names(&replaced).len(), old.len());
+}
+
+#[test]
+fn a_signal_or_a_late_mount_ends_the_wait_for_the_other_servers() {
+    let three = killed_with_log_disks();
+    let home = three.home(3);
+    unmount_logs(&home);
+    add_line(&home, "initLimit=3600");
+    let start = || {
+        let server = Background::start(with_config("server", &home));
+        server.await_log("waiting up to");
+        server
+    };
+    let server = start();
+    server.signal("TERM");
+    let output = server.ended();
+    output.assert_code(3).assert_err("is the disk mounted?");
+    let server = start();
+    mount_logs(&home);
+    let output = server.ended();
+    output.assert_code(3).assert_err("start the server again");
+}
+
+#[test]
+fn a_member_without_its_log_disk_changes_nothing_unless_a_quorum_is_serving() {
+    let three = killed_with_log_disks();
+    let home = three.home(3);
+    let config = fs::read(home.join("zoo.cfg")).unwrap();
+    let before = contents(&home.join("data/version-2"));
+    unmount_logs(&home);
+    add_line(&home, "initLimit=3");
+    let _one = three.start(1);
+    let output = Output::of(&mut with_config("server", &home));
+    output.assert_code(3).assert_err("no majority");
+    output.assert_err("is the disk mounted?");
+    assert_eq!(contents(&home.join("data/version-2")), before);
+
+    mount_logs(&home);
+    fs::write(home.join("zoo.cfg"), config).unwrap();
+    let _third = three.start(3);
+    assert_eq!(count(three.address(3)), WRITES);
+    assert_eq!(three.metric(3, "roo_damage_findings"), "0");
 }
 
 #[test]

@@ -40,7 +40,8 @@ fn start(id: usize, ports: &[u16], dir: TempDir) -> Server {
          forceSync=no\n{lines}",
         data.display()
     );
-    let running = ServerWithHttp::start(config(place, &text), Arc::default()).unwrap();
+    let running =
+        ServerWithHttp::start(config(place, &text), Arc::default(), &false.into()).unwrap();
     Server {
         address: running.admin_address().unwrap(),
         clients: running.server.address().unwrap(),

@@ -46,6 +46,14 @@ pub struct Answer {
     pub(super) summary: EncodedSummary,
 }
 
+impl Answer {
+    /// The server's active ensemble, if it's intact and in sync with a leader.
+    pub(crate) fn serving_ensemble(&self) -> Option<Ensemble> {
+        let summary = self.summary.decode()?;
+        (self.is_serving && summary.recovering.is_none()).then_some(summary.ensemble)
+    }
+}
+
 impl Answers {
     /// The input for the plan. A server with an invalid answer counts as silent.
     #[must_use]

@@ -7,7 +7,7 @@ use roo_proto::ids::Zxid;
 
 use super::*;
 use crate::log::writer::LogOptions;
-use crate::log_location::{PAIR_FILE, require_apaches_logs};
+use crate::log_location::{PAIR_FILE, read_pair_id, require_apaches_logs};
 use crate::meta::{CLOCK_SET_MS, MAX_MOVES, assign_cluster_id, has_served};
 use crate::recovery::open::save_metadata;
 use crate::sim_disk::{Crash, SimDisk};
@@ -30,18 +30,21 @@ fn inputs(now_ms: i64) -> PlanInputs {
 /// A start that doesn't read the history, because these tests' logs and snapshots are empty files.
 fn start(disk: &SimDisk, data: &str, logs: &str, now_ms: i64) -> Result<Store, StoreError> {
     let dir = DataDir::open(disk, Path::new(data), Path::new(logs), true)?;
-    let plan = StartPlan::read(disk, &dir, inputs(now_ms))?;
+    carry_out(disk, &dir, StartPlan::read(disk, &dir, inputs(now_ms))?)
+}
+
+fn carry_out(disk: &SimDisk, dir: &DataDir, plan: StartPlan) -> Result<Store, StoreError> {
     let (shared, state) = (Arc::new(disk.clone()) as _, StoredState::default());
     let mut store = Store::new(
         &shared,
-        &dir,
+        dir,
         LogOptions::default(),
         0,
         state,
         plan.meta,
         Zxid::ZERO,
     );
-    save_metadata(&mut store, disk, &dir, &plan.logs)?;
+    save_metadata(&mut store, disk, dir, &plan.logs)?;
     Ok(store)
 }
 
@@ -153,6 +156,56 @@ fn a_log_disk_that_is_not_mounted_ends_the_start() {
     };
     let plan = StartPlan::read(&disk, &data_dir(&disk, "/l"), forced).unwrap();
     assert_eq!(plan.recovery_reasons[0].1.to_string(), error);
+}
+
+fn member_plan(disk: &SimDisk, logs: &str) -> Result<StartPlan, StoreError> {
+    let member = PlanInputs {
+        member: Some(ServerId(1)),
+        ..inputs(3)
+    };
+    StartPlan::read(disk, &data_dir(disk, logs), member)
+}
+
+#[test]
+fn lost_logs_are_noticed_again_until_the_new_directory_is_recorded() {
+    for step in 0.. {
+        let disk = split();
+        for name in ["log.1", PAIR_FILE] {
+            small_file::remove(&disk, &Path::new("/l/version-2").join(name)).unwrap();
+        }
+        let (plan, dir) = (member_plan(&disk, "/l").unwrap(), data_dir(&disk, "/l"));
+        disk.fail_from(disk.steps() + step, io::ErrorKind::Other);
+        let done = carry_out(&disk, &dir, plan).is_ok();
+        let disk = disk.after_crash(Crash::Kept);
+        let has_pair = read_pair_id(&disk, &dir.logs).unwrap().is_some();
+        let is_noticed = member_plan(&disk, "/l").unwrap().lost_logs.is_some();
+        assert_eq!(is_noticed, !has_pair, "{step}");
+        if done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_member_may_give_up_only_logs_that_are_its_own_and_out_of_sight() {
+    let disk = moved(true);
+    let read = |logs| member_plan(&disk, logs);
+    assert!(read("/m").unwrap().lost_logs.is_none());
+    let error = read("/n").unwrap_err().to_string();
+    assert!(error.contains("it had them in /m"), "{error}");
+    remove(&disk, "/m/version-2/log.1");
+    remove(&disk, "/m/version-2/roo.pair");
+    // The same path, a former directory, a new one, and `dataDir`.
+    for logs in ["/m", "/l", "/n", "/d"] {
+        let mut plan = read(logs).unwrap();
+        assert!(plan.lost_logs.is_some(), "{logs}");
+        plan.give_up_logs();
+        assert_eq!(plan.recovery_reasons[0].0, Cause::Damage);
+    }
+    open(&disk, "/e", "/other", 1 << 32).unwrap();
+    put(&disk, "/other/version-2/log.1");
+    let error = read("/other").unwrap_err().to_string();
+    assert!(error.contains("snapshots of another server"), "{error}");
 }
 
 #[test]
