@@ -9,6 +9,7 @@ use crate::events::ClientPortNumbers;
 use crate::limits::ELECTION_REPLY_TIMEOUT;
 use crate::login::Logins;
 use crate::secret::SecretConfig;
+use crate::stream::IdleTimer;
 
 /// The parameters of a server's links. [`Parameters::with_defaults`] has the defaults.
 #[derive(Clone, Debug)]
@@ -88,6 +89,11 @@ pub enum Joiners {
 }
 
 impl Parameters {
+    /// A new timer for a connection with keep-alive probes. Must be called in the runtime.
+    pub(crate) fn idle_timer(&self) -> IdleTimer {
+        IdleTimer::new(self.keep_alive_interval, self.keep_alive_timeout)
+    }
+
     /// The default parameters for a server.
     #[must_use]
     pub fn with_defaults(id: ServerId) -> Self {

@@ -13,8 +13,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
+pub(crate) use self::monitor::IdleTimer;
 use self::monitor::Monitor;
-use crate::parameters::Parameters;
 
 /// Implements `AsyncWrite` for a wrapper that only changes what is read from its `stream`.
 /// The optional method is called with the number of bytes after each write.
@@ -112,14 +112,14 @@ writes_through!(Socket, on_write);
 /// response to the keep-alive probes, which the caller must send.
 pub(crate) fn start_monitor(
     stream: &mut PeerStream,
-    parameters: &Parameters,
+    idle: IdleTimer,
     on_progress: impl FnMut() + Send + Sync + 'static,
 ) {
     let socket = match stream {
         Either::Left(socket) => socket,
         Either::Right(tls) => tls.get_mut().0,
     };
-    socket.monitor = Some(Monitor::new(parameters, on_progress));
+    socket.monitor = Some(Monitor::new(idle, on_progress));
 }
 
 /// What a stream is for.

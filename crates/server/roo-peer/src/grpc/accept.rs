@@ -59,9 +59,11 @@ pub(crate) async fn serve(
 ) {
     let reporter = shared.registry.reporter(None);
     let mut socket_reporter = reporter.clone();
-    start_monitor(&mut stream.stream, &shared.parameters, move || {
-        socket_reporter.on_bytes()
-    });
+    start_monitor(
+        &mut stream.stream,
+        shared.parameters.idle_timer(),
+        move || socket_reporter.on_bytes(),
+    );
     let acceptor = Acceptor {
         reporter: reporter.clone(),
         shared: Arc::clone(&shared),

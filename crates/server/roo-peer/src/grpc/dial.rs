@@ -109,7 +109,8 @@ async fn open(
     let open_stream = async {
         let (mut stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
         let mut reporter = shared.registry.reporter(link);
-        start_monitor(&mut stream, &shared.parameters, move || reporter.on_bytes());
+        let idle = shared.parameters.idle_timer();
+        start_monitor(&mut stream, idle, move || reporter.on_bytes());
         let stream = PrefaceCheck::new(stream, errors.clone());
         let channel = channel(shared, stream, link, ended).await?;
         let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;

@@ -14,8 +14,6 @@ use roo_os::tcp::unacknowledged_bytes;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::parameters::Parameters;
-
 /// The smallest amount that counts as part of a message. That's less than a full TCP segment, and
 /// more than HTTP/2's pings, which even a server whose replication is stuck keeps sending.
 const MIN_PROGRESS_BYTES: usize = 256;
@@ -33,18 +31,12 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(
-        parameters: &Parameters,
-        on_progress: impl FnMut() + Send + Sync + 'static,
-    ) -> Self {
+    pub(super) fn new(idle: IdleTimer, on_progress: impl FnMut() + Send + Sync + 'static) -> Self {
         Self {
             on_progress: Box::new(on_progress),
             next_sample: Box::pin(sleep(SAMPLE_INTERVAL)),
             backlog: Backlog::default(),
-            idle: IdleTimer::new(
-                parameters.keep_alive_interval,
-                parameters.keep_alive_timeout,
-            ),
+            idle,
         }
     }
 
@@ -87,7 +79,7 @@ impl Monitor {
 /// response to a ping, which may be queued behind any amount of data.
 ///
 /// It counts its own ticks, so that a pause of this process isn't held against the peer.
-struct IdleTimer {
+pub(crate) struct IdleTimer {
     next_tick: Pin<Box<Sleep>>,
     interval: Duration,
     timeout: Duration,
@@ -96,7 +88,7 @@ struct IdleTimer {
 
 impl IdleTimer {
     /// For a connection that is probed after `interval`, and then has `timeout` to respond.
-    fn new(interval: Duration, timeout: Duration) -> Self {
+    pub(crate) fn new(interval: Duration, timeout: Duration) -> Self {
         Self {
             next_tick: Box::pin(sleep(interval)),
             interval,
