@@ -1,7 +1,7 @@
 //! The harness of the tests that run real servers. In reading order:
 //!
 //! - [`wait`] polls until a condition holds, and [`text`] checks output.
-//! - [`process`] runs child processes, and [`log`] captures the log of in-process servers.
+//! - [`process`] runs child processes.
 //! - [`servers`] starts one server, and [`cluster`] several.
 //! - [`wire`] is a client down to the bytes, and [`session`] a synchronous one on top of it.
 //! - [`http`] sends raw HTTP requests.
@@ -19,7 +19,6 @@ pub mod cluster;
 pub mod disk;
 pub mod http;
 pub mod kdc;
-pub mod log;
 mod ports;
 pub mod process;
 pub mod proxy;

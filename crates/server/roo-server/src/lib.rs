@@ -26,5 +26,4 @@ pub mod server;
 pub mod shared;
 mod start_error;
 pub mod storage;
-#[cfg(feature = "testing")]
 pub mod testing;

@@ -1,6 +1,11 @@
 //! Test support for this crate and others: in-process servers, their configuration, and TLS
 //! certificates.
+//!
+//! This module isn't behind a Cargo feature, because `cargo test` would then compile the server and
+//! everything above it a second time. The linker leaves it out of `roo`.
 #![allow(clippy::unwrap_used)]
+
+mod log;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Deref;
@@ -11,7 +16,6 @@ use std::{fs, thread};
 use roo_config::ServerConfig;
 
 use roo_config::backup::BackupSettings;
-use roo_testkit::log::show_log;
 use roo_tls::pki::{Authority, IssuedCertificate, Validity};
 use roo_tls::{StoreSettings, TlsSettings};
 use tempfile::TempDir;
@@ -19,6 +23,8 @@ use tempfile::TempDir;
 use crate::admin::Admin;
 use crate::server::RunningServer;
 use crate::shared::inbox::Input;
+
+pub use log::{has_logged, show_log};
 
 /// A loopback address with port 0, for which the system picks a free port.
 pub const FREE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

@@ -90,7 +90,7 @@ fn write_files(dir: &TempDir) {
 
 impl Deployment {
     fn start(lines: &str, is_protected: bool) -> Self {
-        roo_testkit::log::show_log();
+        roo_server::testing::show_log();
         let dir = tempfile::tempdir().unwrap();
         write_files(&dir);
         let [one, two, votes, plain, secure, admin] = free_ports(6).unwrap()[..] else {

@@ -122,3 +122,8 @@ pub(crate) fn setup() -> (Server, Client) {
     let client = server.client();
     (server, client)
 }
+
+/// Waits until some server in this process has logged a warning with this text.
+pub(crate) fn await_log(text: &str) {
+    roo_testkit::wait::await_true(text, || testing::has_logged(text));
+}

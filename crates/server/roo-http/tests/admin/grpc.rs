@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use crate::client::await_log;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
@@ -12,7 +13,6 @@ use hyper::client::conn::http2::{Builder, SendRequest, handshake};
 use hyper::header::HeaderMap;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use roo_base::limits;
-use roo_testkit::log::await_log;
 use roo_testkit::wait::{SHORT_TIMEOUT, WAIT_TIMEOUT};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -163,3 +163,8 @@ impl Client {
         self.0.stream.shutdown(Shutdown::Write).unwrap();
     }
 }
+
+/// Waits until some server in this process has logged a warning with this text.
+pub(crate) fn await_log(text: &str) {
+    roo_testkit::wait::await_true(text, || testing::has_logged(text));
+}

@@ -24,7 +24,7 @@ pub(crate) fn member_dir(id: i64) -> TempDir {
 
 /// The configuration with these lines in `zoo.cfg`.
 pub(crate) fn configured(dir: &Path, lines: &str) -> ServerConfig {
-    roo_testkit::log::show_log();
+    roo_server::testing::show_log();
     let file = dir.join("zoo.cfg");
     let data = dir.join("data");
     let text = format!(

@@ -1,10 +1,9 @@
 //! Limits that legitimate clients can reach: each has a setting, which its line in the log names.
 
 use roo_proto::op_code;
-use roo_testkit::log::await_log;
 use roo_testkit::wire::{self, code, op};
 
-use crate::client::{call, multi, serve, session, wait_for, watch};
+use crate::client::{await_log, call, multi, serve, session, wait_for, watch};
 
 #[test]
 fn the_size_of_a_multi_read_is_limited() {

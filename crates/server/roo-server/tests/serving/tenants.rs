@@ -12,11 +12,10 @@ use roo_proto::pages::PageRequest;
 use roo_proto::quota::ServiceLimits;
 use roo_proto::request::Request;
 use roo_server::security::auth::digest_id;
-use roo_testkit::log::await_log;
 use roo_testkit::wait::{LONG_TIMEOUT_MS, SHORT_TIMEOUT_MS};
 use roo_testkit::wire::{self, Client, ConnectRequest, Encoder, code, op};
 
-use crate::client::{call, log_in, metric, multi, next, serve, wait_for, watch};
+use crate::client::{await_log, call, log_in, metric, multi, next, serve, wait_for, watch};
 
 fn enforcing(config: &mut ServerConfig) {
     config.enforce_quota = true;

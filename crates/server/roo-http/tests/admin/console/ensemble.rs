@@ -51,7 +51,7 @@ fn start(id: usize, ports: &[u16], dir: TempDir) -> Server {
 }
 
 fn config(place: &Path, text: &str) -> roo_config::ServerConfig {
-    roo_testkit::log::show_log();
+    roo_server::testing::show_log();
     let file = place.join("zoo.cfg");
     fs::write(&file, text).unwrap();
     let mut settings = Settings::default();

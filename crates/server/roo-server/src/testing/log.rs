@@ -1,5 +1,4 @@
 //! The log of servers that run inside the process of a test.
-#![allow(clippy::unwrap_used)]
 
 use std::io::{self, Write};
 use std::sync::Mutex;
@@ -7,8 +6,6 @@ use std::sync::Mutex;
 use tracing::Level;
 use tracing_subscriber::fmt::TestWriter;
 use tracing_subscriber::fmt::writer::MakeWriterExt;
-
-use crate::wait::await_value;
 
 /// The warnings of all servers in this process.
 static WARNINGS: Mutex<String> = Mutex::new(String::new());
@@ -27,10 +24,9 @@ impl Write for Warnings {
     }
 }
 
-/// Waits until some server in this process has logged a warning with this text.
-pub fn await_log(text: &str) {
-    let is_logged = || WARNINGS.lock().unwrap().contains(text);
-    await_value(text, is_logged, |is_logged| *is_logged);
+/// Whether some server in this process has logged a warning with this text.
+pub fn has_logged(text: &str) -> bool {
+    WARNINGS.lock().unwrap().contains(text)
 }
 
 /// Adds what servers log to the output of their test, which is shown if it fails.
