@@ -1,7 +1,7 @@
 //! How the other commands build the workspace and find its programs.
 //!
-//! Cargo chooses the features of a dependency from all selected packages. So every command selects
-//! the whole workspace: with `--package`, many crates would be compiled again.
+//! Cargo chooses the features of a dependency from all selected packages, so with `--package`, many
+//! crates would be compiled again. [`WORKSPACE`] shares its build with `cargo run` and `cargo test`.
 
 use std::path::PathBuf;
 
@@ -9,6 +9,10 @@ use anyhow::Result;
 
 use crate::release::text;
 use crate::root;
+
+/// Cargo's arguments that select the product and its test programs. This program is left out: its
+/// code generator would turn on more features of the others' dependencies.
+pub(crate) const WORKSPACE: &[&str] = &["--workspace", "--exclude=xtask"];
 
 /// Which optional parts of `roo` a build contains.
 #[derive(Clone, Copy, Debug)]
@@ -29,19 +33,23 @@ impl Features {
     }
 }
 
-/// Cargo's arguments for the program in packages and benchmarks. It selects one package, so that
-/// the program gets no features that only the tools need.
-pub(crate) const DIST: &[&str] = &[
-    "build",
-    "--profile=dist",
-    "--package=roo-cli",
-    "--features=full",
-];
+/// Cargo's arguments for the program in packages and benchmarks.
+pub(crate) const RELEASE: &[&str] = &["build", "--release", "--features=roo-cli/full"];
+
+/// Runs a command of Cargo on [`WORKSPACE`].
+pub(crate) fn cargo(
+    command: &str,
+    features: Features,
+    arguments: &[&str],
+    variables: &[(&str, &str)],
+) -> Result<()> {
+    let call = [&[command], WORKSPACE, features.arguments(), arguments].concat();
+    crate::run("cargo", &call, variables)
+}
 
 /// Builds all programs for debugging: the server, the test programs and the examples.
 pub(crate) fn programs(features: Features) -> Result<()> {
-    let call = ["build", "--bins", "--examples"];
-    crate::run("cargo", &[&call, features.arguments()].concat(), &[])
+    cargo("build", features, &["--bins", "--examples"], &[])
 }
 
 /// The path of a program in a subdirectory of Cargo's target directory, such as `debug`.

@@ -36,7 +36,7 @@ fn compile(command: &str, targets: &[&str], last: &[&str]) -> Result<()> {
     let metadata = crate::tidy::metadata()?;
     let rustc = std::env::var("CROSS_RUSTC").ok();
     let variables: Vec<_> = rustc.iter().map(|path| ("RUSTC", path.as_str())).collect();
-    let workspace = [Features::Full.arguments(), targets].concat();
+    let workspace = [&["--workspace"], Features::Full.arguments(), targets].concat();
     let client = vec!["--package=roo-client", "--all-features"];
     for (target, selection) in [(MACOS, workspace), (WINDOWS, client)] {
         let overrides = without_c(&metadata, target);

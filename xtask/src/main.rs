@@ -125,7 +125,13 @@ pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String> {
 fn fix() -> Result<()> {
     run(
         "cargo",
-        &["clippy", "--fix", "--allow-dirty", "--all-targets"],
+        &[
+            "clippy",
+            "--fix",
+            "--allow-dirty",
+            "--workspace",
+            "--all-targets",
+        ],
         &[],
     )?;
     run("cargo", &["fmt", "--all"], &[])
@@ -147,16 +153,16 @@ pub(crate) fn interop(arguments: &[impl AsRef<str>]) -> Result<()> {
 fn measure(arguments: &[String]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     build::programs(Features::Default)?;
-    let [roo, null_server] = ["roo", "null-server"].map(|name| build::program("dist", name));
+    let [roo, null_server] = ["roo", "null-server"].map(|name| build::program("release", name));
     let mut variables = Vec::new();
     if std::env::var_os("ROO").is_none() {
-        run("cargo", build::DIST, &[])?;
+        run("cargo", build::RELEASE, &[])?;
         variables.push(("ROO", release::text(&roo)?));
     }
     if arguments.first() == Some(&"bench") {
         run(
             "cargo",
-            &["build", "--profile=dist", "--package=null-server"],
+            &["build", "--release", "--package=null-server"],
             &[],
         )?;
         variables.push(("NULL_SERVER", release::text(&null_server)?));

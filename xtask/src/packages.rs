@@ -21,7 +21,7 @@ const HELP: &str = "cargo xtask packages [--program FILE [--target TRIPLE]] [--n
 
 Build the wheel for Python and the jar for Java, which both contain the program.
 
-  --program FILE   pack this program instead of building one with `cargo build --release`
+  --program FILE   pack this program instead of building an optimised one
   --target TRIPLE  the platform of that program, if it isn't this one
   --notice FILE    include this file with licences
   --out DIR        write to this directory instead of target/packages
@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         how_to_install(&missing)
     );
     if program.is_none() {
-        crate::run("cargo", &["build", "--release", "--bin", "roo"], &[])?;
+        crate::run("cargo", build::RELEASE, &[])?;
     }
     let program = program.unwrap_or_else(|| build::program("release", "roo"));
     let target = target.map_or_else(|| output("rustc", &["--print", "host-tuple"]), Ok)?;

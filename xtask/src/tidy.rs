@@ -332,7 +332,7 @@ fn check_documents(files: &[String], errors: &mut Vec<String>) {
             errors.push(format!("ARCHITECTURE.md does not mention {name}"));
         }
     }
-    if !readme.contains("cargo xtask ci") || !readme.contains("cargo run --release") {
+    if !readme.contains("\ncargo run ") || !readme.contains("\ncargo test ") {
         errors.push("README.md must name the two commands".into());
     }
     if architecture.lines().count() > 150 {

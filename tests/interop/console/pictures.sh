@@ -4,7 +4,7 @@
 # Starts an ensemble with the nodes and clients of a web shop, lets it run for some minutes, so that the charts have
 # lines, and takes the pictures. All of it has a network of its own, with host names as on real machines.
 # Needs Node.js, Chromium, a Chinese font, and a quiet machine, because the pictures show latencies. ROO names the
-# program; by default, it's that of `cargo build --profile dist --bin roo`.
+# program; by default, it's that of `cargo build --release`.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 if [ -z "${OWN_NETWORK:-}" ]; then
@@ -13,7 +13,7 @@ if [ -z "${OWN_NETWORK:-}" ]; then
   (cd target/interop/clients/console && npm install --no-package-lock --no-audit --no-fund --loglevel=error)
   OWN_NETWORK=1 TZ=UTC exec unshare --map-root-user --net --mount --pid --fork --mount-proc --kill-child "$0" "$@"
 fi
-ROO=${ROO:-$PWD/target/dist/roo}
+ROO=${ROO:-$PWD/target/release/roo}
 dir=$(mktemp -d)
 trap 'kill $(jobs -p); wait; rm -rf "$dir"' EXIT
 

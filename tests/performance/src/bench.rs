@@ -99,7 +99,7 @@ pub(crate) struct BenchArgs {
 
 /// `cargo xtask bench` names the program in `ROO`.
 fn default_program() -> PathBuf {
-    std::env::var_os("ROO").map_or_else(|| "target/dist/roo".into(), PathBuf::from)
+    std::env::var_os("ROO").map_or_else(|| "target/release/roo".into(), PathBuf::from)
 }
 
 impl BenchArgs {

@@ -42,15 +42,14 @@ pub(super) fn build() -> Result<PathBuf> {
     let commit = output("git", &["rev-parse", "HEAD"]).unwrap_or_default();
     // With a target, the flags don't apply to build scripts and macros.
     let target = target()?;
-    // The names of functions stay, but their lines would make the program four times as large. A package
-    // with settings of its own doesn't inherit `strip` from its profile.
-    let strip = "--config=profile.dist.package.roo-cli.strip='debuginfo'";
+    // The names of functions stay, but their lines would make the program four times as large.
+    let strip = "--config=profile.release.strip='debuginfo'";
     crate::run(
         "cargo",
-        &[build::DIST, &["--locked", "--target", &target, strip]].concat(),
+        &[build::RELEASE, &["--locked", "--target", &target, strip]].concat(),
         &[("RUSTFLAGS", &flags), ("ROO_COMMIT", &commit)],
     )?;
-    let program = build::program(&format!("{target}/dist"), "roo");
+    let program = build::program(&format!("{target}/release"), "roo");
     if IS_LINUX {
         let sections = output("readelf", &["--sections", text(&program)?])?;
         anyhow::ensure!(

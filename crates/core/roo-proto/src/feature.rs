@@ -26,7 +26,7 @@ impl fmt::Display for MissingFeature {
         write!(
             f,
             "needs the feature {name}, which this build of roo doesn't have; build it with \
-             `cargo build --release --bin roo --features {name}`, or with `--features full` for \
+             `cargo build --release --features {name}`, or with `--features full` for \
              all features"
         )
     }

@@ -144,7 +144,7 @@ pub(super) fn build(kind: Kind) -> Result<String> {
         let version = version.lines().next().unwrap_or_default();
         // Cargo names the directory after the profile.
         let is_used = |profile: &&str| path.parent().is_some_and(|dir| dir.ends_with(profile));
-        let profile = ["debug", "release", "dist"].into_iter().find(is_used);
+        let profile = ["debug", "release"].into_iter().find(is_used);
         format!("{version}, {} build", profile.unwrap_or("unknown"))
     };
     let day = output_of(Command::new("date").arg("+%F"))?;
@@ -200,13 +200,13 @@ mod tests {
     #[test]
     fn rows_of_another_build_are_named() {
         let mut results = Results(BTreeMap::new());
-        for (scenario, build) in scenarios::all().zip(["debug", "dist", "dist"]) {
+        for (scenario, build) in scenarios::all().zip(["debug", "release", "release"]) {
             let (build, outcome) = (build.into(), Outcome::default());
             results.replace(scenario, Kind::Roo, Some(Record { build, outcome }));
         }
         assert_eq!(
             results.builds(Kind::Roo),
-            "- dist\n- for `transfer`: debug\n"
+            "- release\n- for `transfer`: debug\n"
         );
     }
 }

@@ -113,7 +113,7 @@ impl Server {
             Kind::Null | Kind::Floor => {
                 // `cargo xtask bench` sets the variable.
                 let program = std::env::var_os("NULL_SERVER");
-                std::path::absolute(program.unwrap_or_else(|| "target/dist/null-server".into()))?
+                std::path::absolute(program.unwrap_or_else(|| "target/release/null-server".into()))?
             }
             Kind::Baseline => {
                 std::path::absolute(args.baseline.as_ref().context("no --baseline")?)?

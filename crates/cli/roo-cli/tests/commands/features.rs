@@ -12,7 +12,7 @@ fn assert_needs(feature: &str, subject: &str, code: i32, line: &str, variables: 
     command.args(line.split(' ')).current_dir(dir.path());
     let output = Output::of(command.envs(variables.iter().copied()));
     output.refused(code, &format!("{subject} needs the feature {feature},"));
-    let advice = format!("`cargo build --release --bin roo --features {feature}`");
+    let advice = format!("`cargo build --release --features {feature}`");
     output.refused(code, &advice);
     assert!(!output.err.contains("secret"), "{output:?}");
     assert_eq!(dir.path().read_dir().unwrap().count(), 0, "{line}");
