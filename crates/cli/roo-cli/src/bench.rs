@@ -5,7 +5,7 @@ use roo_bench::{BenchArgs, StartError};
 use roo_os::process::raise_descriptor_limit;
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Exit, Failure, exit_with};
-use roo_shell::terminal::Stdout;
+use roo_shell::terminal::{self, Stdout};
 
 /// Runs the workloads and prints their results. `global` has the connection options that precede
 /// the subcommand.
@@ -29,5 +29,10 @@ pub(crate) fn run(mut args: BenchArgs, global: &ConnectArguments) -> Result<(), 
             };
             Failure::new(exit, Failure::from(error).text)
         })?;
+    if !crate::IS_OPTIMISED {
+        terminal::print_stderr(format_args!(
+            "roo: this build is unoptimised, so it may have limited these results; use cargo build --release"
+        ));
+    }
     exit_with(u8::from(has_errors))
 }

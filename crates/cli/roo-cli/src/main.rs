@@ -165,6 +165,9 @@ limits, which only log a warning."
 /// the help. `.cargo/config.toml` sets it for `cargo run`.
 const DEFAULT_COMMAND: &str = "ROO_DEFAULT_COMMAND";
 
+/// Whether this program was built with the profile `release`, which has no debug assertions.
+const IS_OPTIMISED: bool = !cfg!(debug_assertions);
+
 /// With a signal handler, reaching the file size limit (`ulimit -f`) makes the write fail with an
 /// error, as on a full disk. Without one, the system kills the process silently.
 fn survive_file_size_limit() {

@@ -434,6 +434,7 @@ fn serve(
             listening = server.address().map(tracing::field::display),
             listening_tls = server.secure_address().map(tracing::field::display),
             data = %data_dir.display(),
+            optimised = crate::IS_OPTIMISED,
             "started"
         ),
     }
@@ -497,6 +498,11 @@ fn print_banner(running: &ServerWithHttp, data_dir: &Path) {
         text.push_str(&format!("  console    {url}\n"));
     }
     text.push_str("  stop       ctrl-C or SIGTERM\n");
+    if !crate::IS_OPTIMISED {
+        text.push_str(
+            "  build      unoptimised and slow; for production, use cargo build --release\n",
+        );
+    }
     // The server must go on even if stdout is closed.
     let _ = terminal::print_text(&text);
 }

@@ -1,6 +1,7 @@
 //! Where `roo bench` creates and deletes its nodes.
 
-use crate::support::{Fixture, args};
+use crate::support::process::{roo, standalone};
+use crate::support::{Fixture, Output, args};
 
 #[test]
 fn a_root_that_ends_with_a_slash_is_refused() {
@@ -44,4 +45,16 @@ fn ycsb_d_inserts_keys_and_reads_only_existing_ones() {
     let output = fixture.ok(&args("bench ycsb-d -c 4 -d 4 -n 500 --keys 2 --root /app"));
     assert!(output.out.contains("stale_reads: 0\n"), "{}", output.out);
     fixture.ok(&["stat", "/app/k/00000002"]);
+}
+
+#[test]
+fn only_an_unoptimised_server_and_benchmark_warn_of_their_speed() {
+    let (_dir, server) = standalone("");
+    let mut bench = roo();
+    bench.args(args("bench read -n 1 -c 1 --keys 1 -s"));
+    let bench = Output::of(bench.arg(server.address.to_string()));
+    for text in [&bench.assert_code(0).err, &server.stop().out] {
+        let warnings = text.matches("unoptimised").count();
+        assert_eq!(warnings, usize::from(cfg!(debug_assertions)), "{text}");
+    }
 }
