@@ -1,11 +1,18 @@
 //! The information that a leader needs before it proposes another ensemble.
 
 use roo_proto::ensemble::Ensemble;
+use roo_proto::ids::ServerId;
 
 use crate::leader::member_changes::{MemberChange, MemberStep};
 use crate::zab::Zab;
 
 impl Zab {
+    /// The id of this server.
+    #[must_use]
+    pub const fn me(&self) -> ServerId {
+        self.server.me()
+    }
+
     /// The active ensemble.
     #[must_use]
     pub fn ensemble(&self) -> &Ensemble {

@@ -286,16 +286,22 @@ impl ClusterIdTracker {
         ids.own.is_settled && ids.leader_id.is_some_and(|it| it.id != ids.own.id)
     }
 
-    /// Marks the cluster id as settled (final) if that is safe. Returns whether
-    /// [`ClusterIdTracker::save`] has something to write. Must be called regularly while this
-    /// server leads or follows.
+    /// Marks the cluster id as settled (final) if that is safe. Must only be called while this server
+    /// leads or follows. Returns whether the id has just become settled; [`ClusterIdTracker::save`]
+    /// should then follow.
     #[must_use]
-    pub fn try_mark_settled(&self, me: ServerId, ensemble: &Ensemble) -> bool {
+    pub fn try_mark_settled(&self, zab: &Zab) -> bool {
         let mut ids = self.ids.lock();
-        if let Some(own) = settled_id(ids.own, &ids.others, me, ensemble) {
-            self.set_own_id(&mut ids, own);
-        }
-        drop(ids);
+        let Some(own) = settled_id(ids.own, &ids.others, zab.me(), zab.recorded_ensemble()) else {
+            return false;
+        };
+        self.set_own_id(&mut ids, own);
+        true
+    }
+
+    /// Whether [`ClusterIdTracker::save`] has something to write, and isn't running.
+    #[must_use]
+    pub fn needs_saving(&self) -> bool {
         self.stage();
         self.file.needs_saving()
     }

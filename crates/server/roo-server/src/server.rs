@@ -377,6 +377,9 @@ impl RunningServer {
         }
         self.storage.stop();
         join(self.storage_thread);
+        if self.shared.ensemble.is_member {
+            crate::shared::save_cluster_id(&self.shared.ensemble.cluster_id);
+        }
         self.shared.clients.stop();
         self.shared.segments.wake();
         drop(self.certificates);

@@ -45,6 +45,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 use roo_base::clock::Clock;
 use roo_base::memory::Memory;
+use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_credentials::admin_token::AdminToken;
 use roo_node::cluster_id::ClusterIdTracker;
@@ -195,7 +196,22 @@ pub struct EnsembleView {
     pub(crate) accepted_recovery: Mutex<Vec<u8>>,
 }
 
+/// Saves the cluster id if it has changed. A failure isn't fatal, since the housekeeper retries.
+pub(crate) fn save_cluster_id(cluster_id: &ClusterIdTracker) {
+    if let Err(error) = cluster_id.save() {
+        tracing::debug!(%error, "cannot write the identity");
+    }
+}
+
 impl EnsembleView {
+    /// Saves the cluster id on a separate thread, because a slow disk must not delay the caller.
+    pub(crate) fn save_cluster_id_in_background(&self) {
+        let cluster_id = Arc::clone(&self.cluster_id);
+        if let Err(error) = spawn("identity", move || save_cluster_id(&cluster_id)) {
+            tracing::debug!(%error, "cannot start a thread");
+        }
+    }
+
     /// Makes `ensemble` the active one, and records whether it removes this server, `me`.
     pub(crate) fn activate(&self, ensemble: &Arc<Ensemble>, me: Option<ServerId>) {
         let has_me = |list: &Ensemble| me.is_some_and(|me| list.members.contains_key(&me));

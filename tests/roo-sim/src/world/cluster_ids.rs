@@ -59,14 +59,15 @@ impl World {
         }
     }
 
-    /// Now and then, makes a serving member's cluster id final, like the server's housekeeping.
+    /// Now and then, makes a serving member's cluster id final, and saves it. The server does
+    /// the first at once, but its disk may take any time for the second.
     pub(super) fn settle_cluster_id(&mut self, server: usize) {
         let process = &self.servers[server];
         if process.epoch().is_some()
             && !process.paused
             && self.rng.chance(100)
             && let Some((tracker, zab)) = self.tracker(server)
-            && tracker.try_mark_settled(process.id, zab.recorded_ensemble())
+            && (tracker.try_mark_settled(zab) || tracker.needs_saving())
         {
             // The server only logs a failure, and tries again.
             _ = tracker.save();

@@ -3,14 +3,12 @@
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::time::Instant;
 
-use roo_testkit::wait::WAIT_TIMEOUT;
 use serde_json::Value;
 
 use crate::support::ensemble::Ensemble;
 use crate::support::process::roo;
-use crate::support::{Background, Fixture, Output, args, command};
+use crate::support::{Fixture, Output, args, command};
 
 /// A server whose subtree /app was deleted by mistake. Returns the zxid of the first deletion.
 fn accident() -> (Fixture, String) {
@@ -276,16 +274,12 @@ fn a_restored_ensemble_refuses_servers_with_the_old_data() {
 
     rename(&servers.join("3"), &old.join("new-3"));
     rename(&old.join("3"), &servers.join("3"));
-    let mut up = roo();
-    up.args(["ensemble", "up", "--dir"]).arg(&servers);
-    let up = Background::start(up);
-    let began = Instant::now();
-    while !up
-        .line()
-        .contains("so this server stops and changes nothing")
-    {
-        assert!(began.elapsed() < WAIT_TIMEOUT);
-    }
-    Output::of(roo().args(["ensemble", "stop", "--dir"]).arg(&servers));
-    up.ended();
+    let ensemble = Ensemble::launch(&servers, &[]);
+    ensemble.await_log("so this server stops and changes nothing");
+    ensemble.await_status(|output| output.out.contains("2 of 3 voters are in sync"));
+    assert_eq!(
+        client(&ensemble, &["get", "/a"]).out,
+        "before
+"
+    );
 }

@@ -14,7 +14,7 @@ use super::Admin;
 use super::heap_trimmer::HeapTrimmer;
 use super::leaderless_warning::{LeaderlessWarning, is_leaderless};
 use super::server_events::{LostServers, detect_pauses};
-use crate::shared::Shared;
+use crate::shared::{EnsembleView, Shared};
 
 /// How often the tasks run.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ fn run(admin: &Admin, stop: &Receiver<()>) {
         }
         leaderless_warning.check(admin);
         log_rival_leader(admin, &rival_error);
-        settle_cluster_id(admin);
+        retry_saving_cluster_id(&admin.shared.ensemble);
         admin.metrics.advance_window();
 
         lost_servers.check(admin);
@@ -96,31 +96,10 @@ fn log_rival_leader(admin: &Admin, limiter: &LogLimiter) {
     }
 }
 
-/// Makes the cluster id final once that is safe, which requires a leader, and saves it.
-fn settle_cluster_id(admin: &Admin) {
-    let view = &admin.shared.ensemble;
+/// Saves the cluster id again if that has failed.
+fn retry_saving_cluster_id(view: &EnsembleView) {
     let (role, _) = *view.role.lock();
-    if let Some(member) = &admin.config.ensemble
-        && view.is_member
-        && !is_leaderless(role)
-    {
-        let ensemble = Arc::clone(&view.active.lock());
-        if view.cluster_id.try_mark_settled(member.me, &ensemble) {
-            save_cluster_id(&admin.shared);
-        }
-    }
-}
-
-/// Saves the cluster id on a separate thread, because a slow disk must not delay the other tasks.
-/// After a failure, the next check retries.
-fn save_cluster_id(shared: &Arc<Shared>) {
-    let shared = Arc::clone(shared);
-    let save = move || {
-        if let Err(error) = shared.ensemble.cluster_id.save() {
-            tracing::debug!(%error, "cannot write the identity");
-        }
-    };
-    if let Err(error) = spawn("identity", save) {
-        tracing::debug!(%error, "cannot start a thread");
+    if view.is_member && !is_leaderless(role) && view.cluster_id.needs_saving() {
+        view.save_cluster_id_in_background();
     }
 }

@@ -18,7 +18,7 @@ use roo_peer::Permit;
 use roo_proto::ids::Time;
 use roo_replica::Replica;
 use roo_replica::backlog::{Backlog, StorageQueue, contains_record};
-use roo_replica::effect::{ClientEffect, Deliveries, Effect};
+use roo_replica::effect::{ClientEffect, Deliveries, Effect, Role};
 use roo_replica::event::Event;
 use roo_replica::event::ReadIndexRequest;
 use roo_replica::peer_message::PeerMessage;
@@ -215,6 +215,7 @@ impl ReplicaLoop {
         } else {
             CommitProgress::Done
         };
+        self.settle_cluster_id();
         self.report_mismatch();
         for input in pending.after_commit.drain(..) {
             self.queue_snapshot(input);
@@ -301,6 +302,21 @@ impl ReplicaLoop {
         effects.shrink_to_fit();
         pending.shrink_buffers();
         self.replica.shrink_buffers();
+    }
+
+    /// Makes the cluster id final as soon as that is safe. Until then, this server would join an
+    /// ensemble with other data, such as a restored one, instead of stopping.
+    fn settle_cluster_id(&self) {
+        let view = &self.shared.ensemble;
+        if let Some(zab) = self.replica.zab()
+            && matches!(
+                self.replica.role(),
+                Role::Leading { .. } | Role::Learning { .. }
+            )
+            && view.cluster_id.try_mark_settled(zab)
+        {
+            view.save_cluster_id_in_background();
+        }
     }
 
     /// Publishes whether digests differ, and repeats a warning while they do.

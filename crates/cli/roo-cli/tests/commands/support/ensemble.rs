@@ -25,13 +25,23 @@ impl<'a> Ensemble<'a> {
 
     /// Starts the servers with more arguments.
     pub(crate) fn start_with(dir: &'a Path, words: &[&str]) -> Self {
+        let ensemble = Self::launch(dir, words);
+        ensemble.await_all();
+        ensemble
+    }
+
+    /// Starts the servers, and doesn't wait for them.
+    pub(crate) fn launch(dir: &'a Path, words: &[&str]) -> Self {
         let hosts = plan(dir);
         let mut up = roo();
         up.args(["ensemble", "up", "--dir"]).arg(dir).args(words);
         let up = Some(Background::start(up));
-        let ensemble = Self { up, dir, hosts };
-        ensemble.await_all();
-        ensemble
+        Self { up, dir, hosts }
+    }
+
+    /// Waits until a server has logged this text.
+    pub(crate) fn await_log(&self, text: &str) {
+        self.up.as_ref().unwrap().await_log(text);
     }
 
     /// Runs `roo ensemble` as if in another terminal.
