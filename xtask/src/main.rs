@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
+use roo_testkit::process::kill_at_exit;
 
 use build::Features;
 
@@ -97,7 +98,7 @@ pub(crate) fn root() -> PathBuf {
 /// Runs a command in the root directory and fails if it fails.
 pub(crate) fn run(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Result<()> {
     println!("\n$ {program} {}", arguments.join(" "));
-    let status = Command::new(program)
+    let status = kill_at_exit(&mut Command::new(program))
         .args(arguments)
         .envs(variables.iter().copied())
         .current_dir(root())

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::apache::{self, Release};
 use crate::http::{Response, try_exchange};
-use crate::process::Process;
+use crate::process::{Process, kill_at_exit};
 use crate::wait::{WAIT_TIMEOUT, Wait, await_value};
 
 pub use crate::ports::{free_address, free_port, free_ports, free_ports_in};
@@ -81,7 +81,7 @@ pub fn empty_dir(dir: &Path) -> Result<()> {
 
 /// Runs a command to its end, and returns what it has written to stdout and stderr.
 pub fn output_of(command: &mut Command) -> Result<String> {
-    let output = command
+    let output = kill_at_exit(command)
         .output()
         .with_context(|| format!("cannot start {:?}: is it installed?", command.get_program()))?;
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

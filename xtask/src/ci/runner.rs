@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use roo_testkit::process::Process;
 
 use super::steps::{Group, Size, Step};
 use crate::root;
@@ -18,9 +19,6 @@ const LAST_LINES: usize = 60;
 
 /// A step that takes longer is taken to hang. It's ended, so that its output gets printed.
 const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
-
-/// How often to check whether a step has ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Defaults for Cargo's variables, which make a first build faster. Only our own crates are affected, so
 /// the dependencies are shared with other builds.
@@ -114,14 +112,15 @@ impl Runner {
         outcome
     }
 
-    fn spawn(&self, step: &Step, log: &Path) -> Result<Child> {
+    fn spawn(&self, step: &Step, log: &Path) -> Result<Process> {
         let output = File::create(log).with_context(|| format!("create {}", log.display()))?;
         let niceness = if step.group == Group::Background {
             "19"
         } else {
             "0"
         };
-        Command::new("nice")
+        let mut command = Command::new("nice");
+        command
             .args(["-n", niceness])
             .arg(&self.xtask)
             .args(["ci-step", step.name])
@@ -133,24 +132,16 @@ impl Runner {
             )
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
-            .stderr(output)
-            .spawn()
-            .context("start the step with nice")
+            .stderr(output);
+        Process::spawn(&mut command)
     }
 }
 
-fn wait(mut child: Child) -> Result<()> {
-    let began = Instant::now();
-    while began.elapsed() < STEP_TIMEOUT {
-        if let Some(status) = child.try_wait()? {
-            ensure!(status.success(), "{status}");
-            return Ok(());
-        }
-        thread::park_timeout(POLL_INTERVAL);
-    }
-    child.kill()?;
-    child.wait()?;
-    bail!("timed out after {STEP_TIMEOUT:?}")
+fn wait(mut step: Process) -> Result<()> {
+    let status = step.await_end(STEP_TIMEOUT)?;
+    let status = status.with_context(|| format!("timed out after {STEP_TIMEOUT:?}"))?;
+    ensure!(status.success(), "{status}");
+    Ok(())
 }
 
 /// Calls `run` for each step when its [`Group`] allows. Nothing runs after a failed build.

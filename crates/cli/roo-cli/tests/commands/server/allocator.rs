@@ -21,6 +21,12 @@ fn inspect<const N: usize>(
     files.map(|file| fs::read_to_string(format!("/proc/{}/{file}", server.id())).unwrap())
 }
 
+/// The variables in the content of `environ`, without the one that the test kit adds.
+fn variables(environment: &str) -> Vec<&str> {
+    let all = environment.split_terminator('\0');
+    all.filter(|it| !it.starts_with("TESTKIT_")).collect()
+}
+
 #[test]
 #[cfg_attr(not(target_env = "gnu"), ignore = "needs glibc")]
 fn a_server_configures_the_allocator_and_keeps_its_name_and_variables() {
@@ -41,7 +47,7 @@ fn a_server_configures_the_allocator_and_keeps_its_name_and_variables() {
 fn the_operators_settings_take_precedence() {
     for (name, value) in [("GLIBC_TUNABLES", ""), ("MALLOC_ARENA_MAX", "4")] {
         let [environment] = inspect(roo(), &[(name, value)], ["environ"]);
-        assert_eq!(environment, format!("{name}={value}\0"));
+        assert_eq!(variables(&environment), [format!("{name}={value}")]);
     }
 }
 
@@ -53,5 +59,6 @@ fn a_server_that_another_program_has_loaded_does_not_restart() {
     let loader = paths.find(|path| path.rsplit('/').next().unwrap().starts_with("ld-"));
     let mut command = Command::new(loader.unwrap());
     command.arg(env!("CARGO_BIN_EXE_roo"));
-    assert_eq!(inspect(command, &[], ["environ"]), [""]);
+    let [environment] = inspect(command, &[], ["environ"]);
+    assert!(variables(&environment).is_empty(), "{environment}");
 }

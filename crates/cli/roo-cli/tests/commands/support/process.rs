@@ -7,6 +7,7 @@ use std::process::Command;
 
 use roo_testkit::cluster::Cluster;
 use roo_testkit::disk::failing_library;
+use roo_testkit::process::kill_at_exit;
 use roo_testkit::servers::{Kind, free_port};
 use roo_testkit::session::Session;
 use rustix::fs::{Mode, OFlags};
@@ -21,6 +22,7 @@ pub(crate) fn roo() -> Command {
     command.env_remove("ROO_DEFAULT_COMMAND");
     // Tests run many servers at once, which would all want the same port.
     command.env("ROO_ADMIN_ENABLE_SERVER", "false");
+    kill_at_exit(&mut command);
     command
 }
 
