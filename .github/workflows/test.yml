@@ -29,21 +29,11 @@ jobs:
         with:
           toolchain: 1.95.0
           components: clippy, rustfmt
-      - run: cargo xtask ci
-
-  # This needs an optimised build, which would double the time of the job above.
-  instructions:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
-        with:
-          persist-credentials: false
-      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
-        with:
-          toolchain: 1.95.0
-      - run: sudo apt-get update && sudo apt-get install --yes valgrind
-      - run: cargo xtask instructions
+      - if: runner.os == 'Linux'
+        run: sudo env "PATH=$PATH" "HOME=$HOME" CI=true bash .ci/run
+      # Most other steps need Linux.
+      - if: runner.os != 'Linux'
+        run: cargo xtask ci
 
   client:
     strategy:

@@ -1,10 +1,11 @@
-//! `cargo xtask ci`: runs all tests, for developers and for CI.
+//! `cargo xtask ci`: runs the checks beyond `cargo test`, for developers and for CI.
 //!
 //! | call | runs |
 //! |---|---|
-//! | `cargo xtask ci` | the steps that need nothing but Rust and a C compiler |
-//! | `cargo xtask ci --all` | every step at full size and with all features; `.ci/run` calls this |
-//! | `cargo xtask ci STEP ...` | these steps |
+//! | `cargo xtask ci` | the steps for every submission; `.ci/run` calls this |
+//! | `cargo xtask ci --all` | the nightly run: every step, at full size and with all features |
+//! | `cargo xtask ci [--all] STEP ...` | these steps |
+//! | `cargo xtask ci [--all] --missing` | nothing; it lists the Debian packages that the steps lack |
 //!
 //! [`steps`] lists the steps, and [`runner`] runs them side by side.
 //!
@@ -25,30 +26,33 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::tools::{self, Tool};
 use runner::{Outcome, Runner};
-use steps::{Group, STEPS, Size, Step};
+use steps::{Group, STEPS, Step, Tier};
 
 /// Runs the chosen steps and continues after a failure. Prints how long each step took and, at the
 /// end, the last lines of the failed ones, since people read a long log from its end.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
-    if arguments == ["--missing"] {
-        println!("{}", tools::debian_packages(&tools::missing()));
+    let (flags, names): (Vec<_>, Vec<_>) = arguments
+        .iter()
+        .partition(|text| matches!(text.as_str(), "--all" | "--missing"));
+    let has_flag = |flag: &str| flags.iter().any(|it| *it == flag);
+    let tier = if has_flag("--all") {
+        Tier::Nightly
+    } else {
+        Tier::Submission
+    };
+    let mut steps = choose(&names, tier)?;
+    let missing = missing_tools(&steps);
+    if has_flag("--missing") {
+        println!("{}", tools::debian_packages(&missing));
         return Ok(());
     }
-    let (flags, names): (Vec<_>, Vec<_>) = arguments.iter().partition(|text| *text == "--all");
-    let size = if flags.is_empty() {
-        Size::Short
-    } else {
-        Size::Full
-    };
-    let mut steps = choose(&names, size)?;
-    let missing = tools::missing();
-    let left_out = left_out(&steps, size, &missing);
+    let left_out = left_out(&steps, &missing);
     if std::env::var("CI").is_ok_and(|value| value == "true") && !left_out.is_empty() {
         bail!("CI=true allows no step to be left out\n{left_out}");
     }
     steps.retain(|step| !step.needs.iter().any(|tool| missing.contains(tool)));
     let began = Instant::now();
-    let outcomes = Runner::new(size)?.run(&steps);
+    let outcomes = Runner::new(tier)?.run(&steps);
     let failed: Vec<&Outcome> = outcomes.iter().filter(|it| it.failure.is_some()).collect();
     for outcome in &failed {
         println!("\n{}", outcome.failure_summary());
@@ -60,24 +64,19 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     println!("{:<22} {:>8.1}\n", "total", began.elapsed().as_secs_f64());
     let passed = outcomes.len() - failed.len();
     println!("{left_out}{passed} passed, {} failed", failed.len());
-    if size == Size::Short && names.is_empty() {
-        println!(
-            "cargo xtask ci --all also tests with Apache ZooKeeper, other clients and a browser"
-        );
-    }
     let failed: Vec<&str> = failed.iter().map(|outcome| outcome.name).collect();
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
 }
 
-/// The named steps, or those of this size. The build is included if a step uses it.
-fn choose(names: &[&String], size: Size) -> Result<Vec<&'static Step>> {
+/// The named steps, or those of this tier. The build is included if a step uses it.
+fn choose(names: &[&String], tier: Tier) -> Result<Vec<&'static Step>> {
     let chosen = names.iter().map(|name| find(name));
     let chosen: Vec<&Step> = chosen.collect::<Result<_>>()?;
-    let needs_build = chosen.iter().any(|step| step.group != Group::Background);
+    let needs_build = chosen.iter().any(|step| step.needs_build());
     let is_chosen = |step: &&Step| {
         if names.is_empty() {
-            return step.is_supported() && (step.is_short() || size == Size::Full);
+            return step.is_supported() && step.tier <= tier;
         }
         chosen.iter().any(|it| it.name == step.name) || (needs_build && step.group == Group::Build)
     };
@@ -95,55 +94,62 @@ fn find(name: &str) -> Result<&'static Step> {
         })
 }
 
+/// The programs that these steps need or use, and that aren't installed.
+fn missing_tools(steps: &[&Step]) -> Vec<&'static Tool> {
+    let mut tools = Vec::new();
+    for tool in steps.iter().flat_map(|it| it.needs.iter().chain(it.uses)) {
+        if !tools.contains(tool) {
+            tools.push(*tool);
+        }
+    }
+    tools.retain(|tool| !tool.is_installed());
+    tools
+}
+
 /// Lists the steps that are skipped because of missing programs, and how to install these.
-fn left_out(steps: &[&Step], size: Size, missing: &[&'static Tool]) -> String {
+fn left_out(steps: &[&Step], missing: &[&'static Tool]) -> String {
     let mut lines = String::new();
-    let mut lacking: Vec<&Tool> = Vec::new();
     for tool in missing {
         let names: Vec<String> = steps
             .iter()
             .filter_map(|step| {
-                let is_needed = step.needs.contains(tool);
-                let is_used = size == Size::Full && step.uses.contains(tool);
+                let (is_needed, is_used) = (step.needs.contains(tool), step.uses.contains(tool));
                 let name = step.name;
                 (is_needed.then(|| name.to_owned()))
                     .or_else(|| is_used.then(|| format!("parts of {name}")))
             })
             .collect();
-        if !names.is_empty() {
-            lacking.push(tool);
-            lines.push_str(&format!("  {:<22} {}\n", tool.name, names.join(", ")));
-        }
+        lines.push_str(&format!("  {:<22} {}\n", tool.name, names.join(", ")));
     }
-    if lacking.is_empty() {
+    if missing.is_empty() {
         return lines;
     }
     format!(
         "Left out, because a program is missing:\n{lines}To run everything, install them:\n{}\n",
-        tools::how_to_install(&lacking)
+        tools::how_to_install(missing)
     )
 }
 
 /// Runs one step in this process.
 pub(crate) fn step(arguments: &[String]) -> Result<()> {
-    let (name, size) = match arguments {
-        [name] => (name, Size::Short),
-        [name, _] => (name, Size::Full),
+    let (name, tier) = match arguments {
+        [name] => (name, Tier::Submission),
+        [name, _] => (name, Tier::Nightly),
         _ => bail!("ci-step takes the name of a step"),
     };
-    (find(name)?.run)(size)
+    (find(name)?.run)(tier)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::{CLIPPY, GO, PACKAGING, RUSTFMT};
+    use crate::tools::{CLIPPY, GO};
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "most steps need Linux")]
     fn missing_programs_are_listed_with_the_steps_that_need_them() {
         let steps = ["lints", "book", "clients"].map(|name| find(name).unwrap());
-        let text = left_out(&steps, Size::Full, &[&CLIPPY, &GO, &PACKAGING]);
+        let text = left_out(&steps, &[&CLIPPY, &GO]);
         assert_eq!(
             text,
             "Left out, because a program is missing:\n  \
@@ -153,33 +159,30 @@ mod tests {
              rustup component add clippy\n  \
              apt-get install --no-install-recommends golang-go    (on Debian)\n\n"
         );
-        let steps = choose(&[], Size::Full).unwrap();
-        assert!(left_out(&steps, Size::Full, &[&PACKAGING]).contains("package"));
-        assert_eq!(left_out(&steps, Size::Full, &[]), "");
+        assert_eq!(left_out(&steps, &[]), "");
     }
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "most steps need Linux")]
-    fn the_short_run_needs_only_rust() {
-        let steps = choose(&[], Size::Short).unwrap();
-        let is_other = |tool: &&Tool| ![&RUSTFMT, &CLIPPY].contains(tool);
-        let others: Vec<_> = tools::TOOLS.iter().copied().filter(is_other).collect();
-        assert_eq!(left_out(&steps, Size::Short, &others), "");
-        let names: Vec<&str> = steps.iter().map(|step| step.name).collect();
-        for name in ["tests", "simulation", "clients", "book", "chaos"] {
-            assert!(names.contains(&name), "{name} is not in {names:?}");
-        }
+    fn the_nightly_run_has_every_step_and_a_submission_only_some() {
+        assert_eq!(choose(&[], Tier::Nightly).unwrap().len(), STEPS.len());
+        let steps = choose(&[], Tier::Submission).unwrap();
+        let has = |name| steps.iter().any(|step| step.name == name);
+        assert!(has("tests") && has("parity sample") && !has("parity"));
     }
 
     #[test]
     fn named_steps_get_the_build_only_if_they_use_it() {
-        let chosen = |name: &str, size| {
-            let steps = choose(&[&name.to_owned()], size).map_err(|error| error.to_string())?;
+        let chosen = |name: &str, tier| {
+            let steps = choose(&[&name.to_owned()], tier).map_err(|error| error.to_string())?;
             Ok::<Vec<_>, String>(steps.iter().map(|step| step.name).collect())
         };
-        assert_eq!(chosen("tidy", Size::Short).unwrap(), ["tidy"]);
-        assert_eq!(chosen("kafka", Size::Short).unwrap(), ["build", "kafka"]);
-        let error = chosen("nonsense", Size::Short).unwrap_err();
+        assert_eq!(chosen("tidy", Tier::Submission).unwrap(), ["tidy"]);
+        assert_eq!(
+            chosen("kafka", Tier::Submission).unwrap(),
+            ["build", "kafka"]
+        );
+        let error = chosen("nonsense", Tier::Submission).unwrap_err();
         assert!(error.contains("no step is called \"nonsense\""), "{error}");
     }
 }

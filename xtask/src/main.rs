@@ -1,4 +1,4 @@
-//! Commands for developing RooKeeper. `cargo xtask ci` runs the tests.
+//! Commands for developing RooKeeper. `cargo xtask ci` runs the checks for a submission.
 #![allow(clippy::print_stdout)]
 
 mod book;
@@ -24,7 +24,7 @@ use build::Features;
 
 const HELP: &str = "cargo xtask COMMAND
 
-  ci [--all] [STEP ...]    test the tree; --all runs every test, as CI does
+  ci [--all] [STEP ...]    run the checks for a submission, or with --all, the nightly run
   fix                      format the code and apply the lints' fixes
   tidy                     check the rules that no lint knows
   gen [--check]            generate code from .proto files

@@ -1,6 +1,7 @@
 //! Checks project rules that no lint covers. Each error message says what to do.
 
 mod crates;
+mod features;
 mod layers;
 
 use std::collections::BTreeSet;
@@ -112,6 +113,7 @@ fn errors() -> Result<Vec<String>> {
     let files = tracked_files()?;
     let mut errors = Vec::new();
     crates::check(&metadata, &files, &mut errors)?;
+    features::check(&mut errors)?;
     check_licences(&metadata, &mut errors)?;
     check_fuzz_lock(&mut errors)?;
     for file in &files {

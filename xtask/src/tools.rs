@@ -196,32 +196,6 @@ const HAS_TARGETS: &str = r#"for target; do
     [ -d "$("${CROSS_RUSTC:-rustc}" --print target-libdir --target "$target")" ] || exit 1
 done"#;
 
-/// All programs that `cargo xtask ci` uses.
-pub(crate) static TOOLS: &[&Tool] = &[
-    &RUSTFMT,
-    &CLIPPY,
-    &CROSS_LIBRARIES,
-    &JAVA,
-    &MAVEN,
-    &PYTHON,
-    &GO,
-    &NODE,
-    &CHROMIUM,
-    &C_CLIENT,
-    &OPENSSL,
-    &CURL,
-    &IPROUTE,
-    &KERBEROS,
-    &PACKAGING,
-    &PROMETHEUS,
-    &MINIO,
-    &HELM,
-    &MDBOOK,
-    &BUILDAH,
-    &NETCAT,
-    &ACTIONLINT,
-];
-
 impl Tool {
     /// Whether the program is installed.
     pub(crate) fn is_installed(&self) -> bool {
@@ -236,12 +210,6 @@ impl Tool {
             .status()
             .is_ok_and(|status| status.success())
     }
-}
-
-/// The programs that aren't installed.
-pub(crate) fn missing() -> Vec<&'static Tool> {
-    let tools = TOOLS.iter().copied();
-    tools.filter(|tool| !tool.is_installed()).collect()
 }
 
 /// Debian's packages for these tools, separated by spaces.

@@ -11,21 +11,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use roo_testkit::process::Process;
 
-use super::steps::{Group, Size, Step};
+use super::steps::{Group, Step, Tier};
 use crate::root;
 
 /// How many lines of a failed step's output are repeated at the end.
 const LAST_LINES: usize = 60;
 
 /// A step that takes longer is taken to hang. It's ended, so that its output gets printed.
-const STEP_TIMEOUT: Duration = Duration::from_secs(40 * 60);
-
-/// Defaults for Cargo's variables, which make a first build faster. Only our own crates are affected, so
-/// the dependencies are shared with other builds.
-const CARGO_SETTINGS: [(&str, &str); 2] = [
-    ("CARGO_INCREMENTAL", "0"),
-    ("CARGO_PROFILE_DEV_DEBUG", "false"),
-];
+const fn step_timeout(tier: Tier) -> Duration {
+    match tier {
+        Tier::Submission => Duration::from_mins(40),
+        Tier::Nightly => Duration::from_hours(3),
+    }
+}
 
 /// The result of a step.
 pub(super) struct Outcome {
@@ -65,7 +63,7 @@ impl Outcome {
 }
 
 pub(super) struct Runner {
-    size: Size,
+    tier: Tier,
     /// This program, which runs each step.
     xtask: PathBuf,
     logs: PathBuf,
@@ -74,11 +72,11 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(size: Size) -> Result<Self> {
+    pub(super) fn new(tier: Tier) -> Result<Self> {
         let logs = root().join("target/ci");
         fs::create_dir_all(&logs).with_context(|| format!("create {}", logs.display()))?;
         Ok(Self {
-            size,
+            tier,
             // The build may replace the program's file, so get its path now.
             xtask: std::env::current_exe()?,
             logs,
@@ -96,7 +94,9 @@ impl Runner {
         let log = self.logs.join(format!("{}.log", name.replace(' ', "-")));
         println!("{name}: started");
         let began = Instant::now();
-        let result = self.spawn(step, &log).and_then(wait);
+        let result = self
+            .spawn(step, &log)
+            .and_then(|it| wait(it, step_timeout(self.tier)));
         let outcome = Outcome {
             name,
             failure: result.err().map(|error| format!("{error:#}")),
@@ -124,12 +124,7 @@ impl Runner {
             .args(["-n", niceness])
             .arg(&self.xtask)
             .args(["ci-step", step.name])
-            .args((self.size == Size::Full).then_some("--all"))
-            .envs(
-                CARGO_SETTINGS
-                    .into_iter()
-                    .filter(|(name, _)| std::env::var_os(name).is_none()),
-            )
+            .args((self.tier == Tier::Nightly).then_some("--all"))
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output);
@@ -137,9 +132,9 @@ impl Runner {
     }
 }
 
-fn wait(mut step: Process) -> Result<()> {
-    let status = step.await_end(STEP_TIMEOUT)?;
-    let status = status.with_context(|| format!("timed out after {STEP_TIMEOUT:?}"))?;
+fn wait(mut step: Process, timeout: Duration) -> Result<()> {
+    let status = step.await_end(timeout)?;
+    let status = status.with_context(|| format!("timed out after {timeout:?}"))?;
     ensure!(status.success(), "{status}");
     Ok(())
 }
@@ -198,7 +193,7 @@ mod tests {
     }
 
     fn steps() -> [&'static Step; 5] {
-        ["abuse", "tests", "lints", "chaos", "build"].map(|name| find(name).unwrap())
+        ["parity", "tests", "lints", "chaos", "build"].map(|name| find(name).unwrap())
     }
 
     #[test]
@@ -215,7 +210,7 @@ mod tests {
         });
         let events = events.into_inner().unwrap();
         assert_eq!(events[..2], ["build", "build"]);
-        assert_eq!(events[8..], ["abuse", "abuse"]);
+        assert_eq!(events[8..], ["parity", "parity"]);
         assert_eq!(outcomes.len(), 5);
     }
 

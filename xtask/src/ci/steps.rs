@@ -10,25 +10,38 @@ use crate::tools::{
 };
 use crate::{book, cross, release, tidy};
 
-/// How much of a step to run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Size {
-    Short,
-    Full,
+/// Which run a step belongs to, and how much it does there. Each run includes the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    /// `.ci/run`, for every change.
+    Submission,
+    /// `cargo xtask ci --all`, every night and before a release.
+    Nightly,
 }
 
-impl Size {
-    /// Whether a part of a step that uses these programs runs.
-    fn can_use(self, tools: &[&Tool]) -> bool {
-        let can_use = |tool: &&Tool| self == Self::Full && tool.is_installed();
-        tools.iter().all(can_use)
-    }
-
-    /// The short run shares its dependencies with `cargo test`; the full run tests what packages contain.
+impl Tier {
+    /// A submission shares its build with `cargo test`; the nightly run tests what packages contain.
     const fn features(self) -> Features {
         match self {
-            Self::Short => Features::Default,
-            Self::Full => Features::Full,
+            Self::Submission => Features::Default,
+            Self::Nightly => Features::Full,
+        }
+    }
+
+    /// Cargo's arguments that narrow the workspace for `cargo test`. The simulator's own tests take
+    /// minutes without optimisation.
+    const fn tested_packages(self) -> &'static [&'static str] {
+        match self {
+            Self::Submission => &["--exclude=roo-sim"],
+            Self::Nightly => &[],
+        }
+    }
+
+    /// The one of two values that is meant for this tier.
+    fn choose<T>(self, submission: T, nightly: T) -> T {
+        match self {
+            Self::Submission => submission,
+            Self::Nightly => nightly,
         }
     }
 }
@@ -50,37 +63,44 @@ pub(super) enum Group {
 pub(super) struct Step {
     pub(super) name: &'static str,
     pub(super) group: Group,
-    /// Whether it's too long for the short run, or only concerns the full one.
-    only_full: bool,
+    /// The first tier that runs it.
+    pub(super) tier: Tier,
     /// If one of these is missing, the step is skipped.
     pub(super) needs: &'static [&'static Tool],
-    /// If one of these is missing, a part of the step is skipped. The short run always skips it.
+    /// If one of these is missing, a part of the step is skipped.
     pub(super) uses: &'static [&'static Tool],
-    pub(super) run: fn(Size) -> Result<()>,
+    pub(super) run: fn(Tier) -> Result<()>,
 }
 
+/// A step for every submission.
 const fn step(
     name: &'static str,
     needs: &'static [&'static Tool],
-    run: fn(Size) -> Result<()>,
+    run: fn(Tier) -> Result<()>,
 ) -> Step {
     Step {
         name,
         group: Group::Parallel,
-        only_full: false,
+        tier: Tier::Submission,
         needs,
         uses: &[],
         run,
     }
 }
 
-impl Step {
-    /// Whether it's part of the short run, which needs nothing but Rust and a C compiler.
-    pub(super) fn is_short(&self) -> bool {
-        let is_rust = |tool: &&Tool| [&RUSTFMT, &CLIPPY].contains(tool);
-        !self.only_full && self.needs.iter().all(is_rust)
+/// A step for the nightly run only.
+const fn nightly(
+    name: &'static str,
+    needs: &'static [&'static Tool],
+    run: fn(Tier) -> Result<()>,
+) -> Step {
+    Step {
+        tier: Tier::Nightly,
+        ..step(name, needs, run)
     }
+}
 
+impl Step {
     /// Whether it runs on this system unless it's named. Most steps with real servers need Linux, for
     /// example to inject faults.
     pub(super) fn is_supported(&self) -> bool {
@@ -88,11 +108,9 @@ impl Step {
         cfg!(target_os = "linux") || is_portable || self.name == "tests"
     }
 
-    const fn only_full(self) -> Self {
-        Self {
-            only_full: true,
-            ..self
-        }
+    /// Whether it runs programs from `target/debug`.
+    pub(super) fn needs_build(&self) -> bool {
+        self.group != Group::Background || self.name == "simulation"
     }
 
     const fn group(self, group: Group) -> Self {
@@ -113,69 +131,67 @@ const TLC: &[&Tool] = &[&JAVA, &PYTHON];
 /// The steps of a group start in this order. Long ones come first, so that none is left running by
 /// itself at the end.
 pub(super) static STEPS: &[Step] = &[
-    step("build", &[], |size| {
-        cargo("build", size.features(), &["--all-targets"], &[])
+    step("build", &[], |tier| {
+        let tests = [&["--no-run"], tier.tested_packages()].concat();
+        build::cargo("test", tier.features(), &tests, &[])?;
+        build::programs(tier.features())
     })
     .group(Group::Build),
     // `cargo test` must have checked its build before a background step locks `target/debug`.
     step("simulation", &[], simulation).group(Group::Background),
-    step("specification", TLC, |_| specification()).group(Group::Background),
+    step("lints", &[&CLIPPY], lints).group(Group::Background),
     step("format", &[&RUSTFMT], |_| {
         crate::run("cargo", &["fmt", "--all", "--check"], &[])
     })
     .group(Group::Background),
     step("tidy", &[], |_| tidy::run()).group(Group::Background),
-    step("workflows", &[&ACTIONLINT], |_| {
+    step("xtask", &[], |_| {
+        crate::run("cargo", &["test", "--package=xtask"], &[])
+    })
+    .group(Group::Background),
+    nightly("release", &[], |_| crate::run("cargo", build::RELEASE, &[])).group(Group::Background),
+    nightly("specification", TLC, |_| specification()).group(Group::Background),
+    nightly("workflows", &[&ACTIONLINT], |_| {
         crate::run("actionlint", &[], &[])
     })
     .group(Group::Background),
-    step("crates", &[], |_| release::crates::package())
-        .group(Group::Background)
-        .only_full(),
-    step("lints", &[&CLIPPY], |size| {
-        let strict = ["--all-targets", "--", "--deny", "warnings"];
-        cargo("clippy", size.features(), &strict, &[])
-    })
-    .group(Group::Background),
-    step("docs", &[], |size| {
+    nightly("crates", &[], |_| release::crates::package()).group(Group::Background),
+    nightly("docs", &[], |_| {
         let strict = [("RUSTDOCFLAGS", "--deny warnings")];
-        cargo("doc", size.features(), &["--no-deps"], &strict)?;
-        // The list depends on the features, and on the version of rustdoc.
-        match size {
-            Size::Short => Ok(()),
-            Size::Full => crate::public_api::check(),
-        }
+        let call = ["doc", "--workspace", "--no-deps"];
+        crate::run(
+            "cargo",
+            &[&call, Features::Full.arguments()].concat(),
+            &strict,
+        )?;
+        crate::public_api::check()
     })
     .group(Group::Background),
-    // The other steps of the full run have all features, but `cargo run` has none.
-    step("no features", &[&CLIPPY], |_| {
-        let strict = ["--bin", "roo", "--", "--deny", "warnings"];
-        cargo("clippy", Features::Default, &strict, &[])
-    })
-    .group(Group::Background)
-    .only_full(),
-    step("platforms", &[&CROSS_LIBRARIES], |_| cross::check()).group(Group::Background),
+    nightly("platforms", &[&CROSS_LIBRARIES], |_| cross::check()).group(Group::Background),
     step("tests", &[], tests),
-    step("book", &[], book_examples).uses(&[
+    step("parity sample", &[&IPROUTE], |_| {
+        interop("outages", &["--sample", "--jobs", "4"])
+    }),
+    step("book", &[], |_| book_examples()).uses(&[
         &JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL, &CURL,
     ]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
     step("mixed", APACHE, mixed),
-    step("api", &[&PYTHON, &GO], |_| interop("api", &["--seed", "1"])),
-    step("chaos", &[], |size| {
-        let minutes = if size == Size::Short { "0.5" } else { "2" };
+    nightly("api", &[&PYTHON], |_| interop("api", &["--seed", "1"])),
+    step("chaos", &[], |tier| {
+        let minutes = tier.choose("0.5", "2");
         interop("chaos", &["--minutes", minutes, "--seed", "1"])
     }),
-    step("disk faults", &[], |_| {
+    nightly("disk faults", &[], |_| {
         interop("disk-faults", &["--sample"])
     }),
-    step("chaos trace", TLC, |_| {
+    nightly("chaos trace", TLC, |_| {
         interop("chaos", &["--trace", "--minutes", "0.3", "--seed", "2"])
     }),
-    step("package", &[&PACKAGING], |_| {
+    nightly("package", &[&PACKAGING], |_| {
         release::life_cycle::run(&build::program("debug", "roo"))
     }),
-    step("image", &[&BUILDAH, &crate::tools::NETCAT], |_| {
+    nightly("image", &[&BUILDAH, &crate::tools::NETCAT], |_| {
         release::test_image(&build::program("debug", "roo"))
     }),
     // The rounds are short enough for each configuration to have one.
@@ -185,43 +201,42 @@ pub(super) static STEPS: &[Step] = &[
             &["--ops", "11000", "--round", "1000", "--seed", "1"],
         )
     }),
-    step("ensembles", APACHE, |_| {
+    nightly("ensembles", APACHE, |_| {
         let servers = ["--ensemble", "3", "--ours", "3"];
         let length = ["--ops", "2000", "--round", "250", "--seed", "1"];
         interop("diff", &[&length[..], &servers[..]].concat())
     }),
-    step("versions", APACHE, |_| interop("versions", &[])),
-    step("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
+    nightly("versions", APACHE, |_| interop("versions", &[])),
+    nightly("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
     // It needs user namespaces, which some systems forbid.
-    step("hosts", &[&JAVA, &MAVEN, &PYTHON, &IPROUTE], |_| {
+    nightly("hosts", &[&JAVA, &MAVEN, &PYTHON, &IPROUTE], |_| {
         interop("hosts", &[])
-    })
-    .only_full(),
-    step("kafka", APACHE, |_| interop("kafka", &[])),
-    step("recipes", APACHE_AND_PYTHON, |_| interop("recipes", &[])),
+    }),
+    nightly("kafka", APACHE, |_| interop("kafka", &[])),
+    nightly("recipes", APACHE_AND_PYTHON, |_| interop("recipes", &[])),
     step("directories", APACHE, |_| interop("exchange", &[])),
-    step("clickhouse", APACHE_AND_PYTHON, |_| {
+    nightly("clickhouse", APACHE_AND_PYTHON, |_| {
         interop("clickhouse", &[])
     }),
-    step("libraries", APACHE, |_| interop("libraries", &[])),
+    nightly("libraries", APACHE, |_| interop("libraries", &[])),
     step("wrong ensembles", &[], |_| interop("ensemble-errors", &[])),
-    step("monitoring", &[&PROMETHEUS], |_| interop("monitoring", &[])),
-    step("kerberos", &[&JAVA, &MAVEN, &PYTHON, &KERBEROS], |_| {
+    nightly("monitoring", &[&PROMETHEUS], |_| interop("monitoring", &[])),
+    nightly("kerberos", &[&JAVA, &MAVEN, &PYTHON, &KERBEROS], |_| {
         interop("kerberos", &[])
     }),
-    step("stores", &[&JAVA, &OPENSSL], |_| interop("stores", &[])),
+    nightly("stores", &[&JAVA, &OPENSSL], |_| interop("stores", &[])),
     step("quorums", &[], |_| interop("quorums", &[])),
     step("reconfig", &[], |_| interop("reconfig", &[])),
     step("peer TLS", &[], |_| interop("peer-tls", &[])),
-    step("chart", &[&HELM], |_| interop("chart", &[])),
-    step("logins", APACHE_AND_PYTHON, |_| interop("logins", &[])),
+    nightly("chart", &[&HELM], |_| interop("chart", &[])),
+    nightly("logins", APACHE_AND_PYTHON, |_| interop("logins", &[])),
     step("reads", &[], |_| interop("reads", &["--rounds", "20"])),
     step("words", &[&PYTHON], |_| interop("ops", &[])),
-    step("website", &[&MDBOOK], |_| book::build()),
+    nightly("website", &[&MDBOOK], |_| book::build()),
     // The thread that saves backups has the lowest priority, so other steps would starve it.
-    step("backup", &[&MINIO], |_| crate::interop(&["backup"])).group(Group::Exclusive),
+    nightly("backup", &[&MINIO], |_| crate::interop(&["backup"])).group(Group::Exclusive),
     // On a busy machine, a server may release its clients because an election takes too long.
-    step(
+    nightly(
         "leader changes",
         &[&JAVA, &MAVEN, &PYTHON, &GO, &C_CLIENT],
         |_| {
@@ -230,51 +245,59 @@ pub(super) static STEPS: &[Step] = &[
         },
     )
     .group(Group::Exclusive),
-    step("abuse", &[], |_| interop("abuse", &[]))
-        .group(Group::Exclusive)
-        .only_full(),
+    nightly("parity", &[&IPROUTE], |_| parity()).group(Group::Exclusive),
 ];
 
-/// Runs a command of Cargo on the whole workspace.
-fn cargo(
-    command: &str,
-    features: Features,
-    arguments: &[&str],
-    variables: &[(&str, &str)],
-) -> Result<()> {
-    let call = [&[command], features.arguments(), arguments].concat();
-    crate::run("cargo", &call, variables)
+fn lints(tier: Tier) -> Result<()> {
+    let targets = ["clippy", "--workspace", "--all-targets"];
+    let strict = ["--", "--deny", "warnings"];
+    let call = [&targets, tier.features().arguments(), &strict].concat();
+    crate::run("cargo", &call, &[])
 }
 
 fn interop(kind: &str, arguments: &[&str]) -> Result<()> {
     build::run_built("interop", &[&[kind], arguments].concat(), &[])
 }
 
-fn tests(size: Size) -> Result<()> {
-    // Most of the time, a test waits for a server.
-    let cores = std::thread::available_parallelism()?.get();
-    let threads = format!("--test-threads={}", cores + 2);
-    let arguments = ["--no-fail-fast", "--", &threads];
-    let roo = build::program("debug", "roo").display().to_string();
-    cargo(
-        "test",
-        size.features(),
-        &arguments,
-        &[("ROOKEEPER_BIN", &roo)],
-    )
+fn tests(tier: Tier) -> Result<()> {
+    let roo = build::program("debug", "roo");
+    let variables = [("ROOKEEPER_BIN", release::text(&roo)?)];
+    let arguments = [&["--no-fail-fast"], tier.tested_packages()].concat();
+    build::cargo("test", tier.features(), &arguments, &variables)
 }
 
-fn simulation(size: Size) -> Result<()> {
-    let seeds = if size == Size::Short { "300" } else { "1500" };
-    crate::sim(&["--seed", "1", "--seeds", seeds])?;
-    crate::sim(&["--recipes", "--seed", "1", "--seeds", "60"])?;
-    crate::sim(&["--slow", "--seed", "1", "--seeds", "100"])?;
-    crate::sim(&["--standalone", "--seed", "1", "--seeds", "100"])?;
-    crate::sim(&["--forced-recovery", "--seed", "1", "--seeds", "100"])?;
-    crate::sim(&["--lost-majority", "--seed", "1", "--seeds", "100"])?;
-    crate::sim(&["--operator", "--seed", "1", "--seeds", "100"])?;
-    crate::sim(&["--members", "--seed", "1", "--seeds", "50"])?;
-    crate::sim(&["--injected-bugs", "--check"])
+/// The whole parity suite, against Apache ZooKeeper's recorded results. It compares pauses, so it needs
+/// the program that we ship.
+fn parity() -> Result<()> {
+    crate::run("cargo", build::RELEASE, &[])?;
+    let roo = build::program("release", "roo");
+    let call = ["outages", "--server", "roo", "--jobs", "3"];
+    build::run_built("interop", &call, &[("ROO", release::text(&roo)?)])
+}
+
+/// A submission runs few seeds without optimisation, because an optimised build takes longer than that.
+fn simulation(tier: Tier) -> Result<()> {
+    let kinds: [(&[&str], _); 8] = [
+        (&[], tier.choose("80", "1500")),
+        (&["--recipes"], tier.choose("4", "60")),
+        (&["--slow"], tier.choose("8", "100")),
+        (&["--standalone"], tier.choose("8", "100")),
+        (&["--forced-recovery"], tier.choose("8", "100")),
+        (&["--lost-majority"], tier.choose("8", "100")),
+        (&["--operator"], tier.choose("8", "100")),
+        (&["--members"], tier.choose("4", "50")),
+    ];
+    for (kind, seeds) in kinds {
+        let call = [kind, &["--seed", "1", "--seeds", seeds]].concat();
+        match tier {
+            Tier::Submission => build::run_built("roo-sim", &call, &[])?,
+            Tier::Nightly => crate::sim(&call)?,
+        }
+    }
+    match tier {
+        Tier::Submission => Ok(()),
+        Tier::Nightly => crate::sim(&["--injected-bugs", "--check"]),
+    }
 }
 
 fn specification() -> Result<()> {
@@ -286,8 +309,12 @@ fn specification() -> Result<()> {
 
 /// Lets servers of both kinds lead followers and observers of both kinds, and replaces Apache's
 /// servers by ours and back while clients write.
-fn mixed(_: Size) -> Result<()> {
+fn mixed(tier: Tier) -> Result<()> {
+    interop("mixed", &["--kinds", "rrr", "--only", "replacement"])?;
     interop("mixed", &["--kinds", "jjrrojo", "--only", "syncs"])?;
+    if tier == Tier::Submission {
+        return Ok(());
+    }
     interop("mixed", &["--kinds", "jrr", "--only", "tls"])?;
     interop("mixed", &["--kinds", "jrr", "--only", "ports"])?;
     interop(
@@ -300,13 +327,16 @@ fn mixed(_: Size) -> Result<()> {
             "--release",
             "3.9.5",
         ],
-    )?;
-    interop("mixed", &["--kinds", "rrr", "--only", "replacement"])
+    )
 }
 
-/// Tests the clients whose languages are installed, with a RooKeeper ensemble and, if possible, with
-/// Apache ZooKeeper.
-fn clients(size: Size) -> Result<()> {
+fn are_installed(tools: &[&Tool]) -> bool {
+    tools.iter().all(|tool| tool.is_installed())
+}
+
+/// Tests the clients whose languages are installed with a RooKeeper ensemble. The nightly run adds
+/// Apache ZooKeeper, TLS, and a Rust client that takes long to build.
+fn clients(tier: Tier) -> Result<()> {
     let needs: &[(&str, &[&Tool])] = &[
         ("java", APACHE),
         ("curator", APACHE),
@@ -318,9 +348,16 @@ fn clients(size: Size) -> Result<()> {
         ("roo", &[]),
         ("shell", APACHE),
     ];
-    let usable = needs.iter().filter(|(_, tools)| size.can_use(tools));
-    let names: Vec<&str> = usable.map(|(name, _)| *name).collect();
-    let server = if size.can_use(APACHE) {
+    let usable = needs.iter().filter(|(_, tools)| are_installed(tools));
+    let mut names: Vec<&str> = usable.map(|(name, _)| *name).collect();
+    if tier == Tier::Submission {
+        names.retain(|name| *name != "rust");
+        return interop(
+            "clients",
+            &["--server", "ensemble", "--only", &names.join(",")],
+        );
+    }
+    let server = if are_installed(APACHE) {
         "all"
     } else {
         "ensemble"
@@ -335,7 +372,7 @@ fn clients(size: Size) -> Result<()> {
 }
 
 /// Tests every page except those that need a missing program.
-fn book_examples(size: Size) -> Result<()> {
+fn book_examples() -> Result<()> {
     let programs: &[(&str, &[&Tool])] = &[
         ("zkCli.sh", APACHE),
         ("zkServer.sh", APACHE),
@@ -348,7 +385,7 @@ fn book_examples(size: Size) -> Result<()> {
         ("openssl", &[&OPENSSL]),
         ("curl", &[&CURL]),
     ];
-    let missing = programs.iter().filter(|(_, tools)| !size.can_use(tools));
+    let missing = programs.iter().filter(|(_, tools)| !are_installed(tools));
     let names: Vec<&str> = missing.map(|(name, _)| *name).collect();
     if names.is_empty() {
         return interop("book", &[]);
