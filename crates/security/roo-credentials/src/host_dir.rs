@@ -1,6 +1,7 @@
 //! The directory that `roo init` or `roo join` creates on a host. ADR 0062 says why every host has
 //! the CA's key.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -26,6 +27,8 @@ pub const SERVER: &str = "server.pem";
 pub const OPERATOR: &str = "operator.pem";
 /// The shared secret between servers.
 pub const SECRET: &str = "roo.secret";
+/// The name for which `roo cert client` issues [`OPERATOR_SUBJECT`].
+pub const OPERATOR_NAME: &str = "operator";
 /// The subject of the operator's certificate, who is the superuser.
 pub const OPERATOR_SUBJECT: &str = "CN=operator";
 
@@ -92,11 +95,16 @@ impl HostDir {
         write().map_err(|error| self.error("write", name, &error))
     }
 
-    fn error(&self, action: &str, name: &str, error: &dyn std::error::Error) -> io::Error {
+    fn error(&self, action: &str, name: &str, error: &dyn Display) -> io::Error {
         io::Error::other(format!(
             "cannot {action} {}: {error}",
             self.path(name).display()
         ))
+    }
+
+    fn authority(&self) -> io::Result<Authority> {
+        Authority::from_pem(&self.read(CA)?, &self.read(CA_KEY)?)
+            .map_err(|error| self.error("use", CA_KEY, &error))
     }
 
     /// Issues the operator's certificate, and the server's for `names`.
@@ -104,11 +112,9 @@ impl HostDir {
     /// # Errors
     /// If a file can't be read or written, or the CA's files don't belong together.
     pub fn issue(&self, names: &[String], expiry: SystemTime) -> io::Result<()> {
-        let ca = self.read(CA)?;
-        let authority = Authority::from_pem(&ca, &self.read(CA_KEY)?)
-            .map_err(|error| self.error("use", CA_KEY, &error))?;
+        let authority = self.authority()?;
         // Beginning with the CA keeps a certificate valid even if this host's clock is ahead.
-        let from = describe(&ca)
+        let from = describe(authority.certificate())
             .map_err(|error| self.error("use", CA, &error))?
             .valid
             .from;
@@ -132,14 +138,59 @@ impl HostDir {
     /// Renews both certificates if less than half of `lifetime` is left, and returns whether it has.
     ///
     /// # Errors
-    /// Like [`Self::issue`].
+    /// Like [`Self::issue`], and if the server's file isn't one that the CA has issued for a server.
     pub fn renew(&self, now: SystemTime, lifetime: Duration) -> io::Result<bool> {
-        let current =
-            describe(&self.read(SERVER)?).map_err(|error| self.error("use", SERVER, &error))?;
-        let is_due = current.valid.to < now + lifetime / 2;
-        if is_due {
-            self.issue(&current.names, now + lifetime)?;
+        let key_store = self.read(SERVER)?;
+        let current = describe(&key_store).map_err(|error| self.error("use", SERVER, &error))?;
+        if current.valid.to >= now + lifetime / 2 {
+            return Ok(false);
         }
-        Ok(is_due)
+        let refuse = |reason: &dyn Display| {
+            let advice = "replace it with a file from `roo cert server` for this host's names";
+            self.error("renew", SERVER, &format_args!("{reason}; {advice}"))
+        };
+        let verified = self.authority()?.verify(&key_store);
+        let verified = verified.map_err(|error| refuse(&error))?;
+        let current = verified.description();
+        if !current.is_for_servers {
+            return Err(refuse(&"it belongs to a client"));
+        }
+        self.issue(&current.names, now + lifetime)?;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    #[test]
+    fn a_server_only_renews_a_servers_certificate_from_its_own_ca() {
+        const YEAR: Duration = Duration::from_secs(365 * 86_400);
+        let (old, now) = (Validity::days(UNIX_EPOCH + YEAR, 1), UNIX_EPOCH + 2 * YEAR);
+        let [ca, namesake] = [(); 2].map(|()| Authority::create("CA", old).unwrap());
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = HostDir(temporary.path().into());
+        dir.write(CA, ca.certificate()).unwrap();
+        dir.write(CA_KEY, &ca.key()).unwrap();
+        let [own, forged] = [&ca, &namesake].map(|it| it.server(&["zk1"], old).unwrap());
+        for (text, reason) in [
+            (forged.key_store(), "didn't issue"),
+            (forged.key + &own.certificates, "doesn't match"),
+            (ca.client("app", old).unwrap().key_store(), "to a client"),
+        ] {
+            dir.write(SERVER, &text).unwrap();
+            let error = dir.renew(now, YEAR).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+            assert_eq!(dir.read(SERVER).unwrap(), text);
+            assert!(!dir.path(OPERATOR).exists());
+        }
+        dir.write(SERVER, &own.key_store()).unwrap();
+        assert!(dir.renew(now, YEAR).unwrap());
+        let renewed = describe(&dir.read(SERVER).unwrap()).unwrap();
+        assert_eq!(renewed.names, ["zk1"]);
+        assert!(!dir.renew(now, YEAR).unwrap());
     }
 }

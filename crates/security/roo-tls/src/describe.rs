@@ -1,10 +1,11 @@
 //! Extracts a summary of a certificate for display: subject, issuer, names and validity.
 
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use crate::certificate::{is_usable_by, parse, to_system_time};
 use crate::error::TlsError;
-use crate::names::address;
+use crate::names::{address, common_name};
 use crate::pki::Validity;
 use crate::settings::Side;
 use crate::subject::write_name;
@@ -14,6 +15,8 @@ use crate::subject::write_name;
 pub struct Description {
     /// The certificate's subject, in the form that ACLs use.
     pub subject: String,
+    /// The most specific `CN` in the subject, without escapes.
+    pub common_name: Option<String>,
     /// The authority that has signed it.
     pub issuer: String,
     /// Host names and addresses in `subjectAltName`.
@@ -35,24 +38,31 @@ pub fn describe(text: &str) -> Result<Description, TlsError> {
         .ok_or_else(|| error("it contains no certificate in PEM".into()))?;
     let der = first.contents().into();
     let parsed = parse(&der).map_err(error)?;
-    let alternatives = parsed.subject_alternative_name().ok().flatten();
-    let names = alternatives
-        .iter()
-        .flat_map(|found| &found.value.general_names);
-    let names = names.filter_map(|name| match name {
-        GeneralName::DNSName(host) => Some((*host).to_owned()),
-        GeneralName::IPAddress(bytes) => address(bytes).map(|address| address.to_string()),
-        _ => None,
-    });
-    Ok(Description {
-        subject: write_name(parsed.subject()),
-        issuer: write_name(parsed.issuer()),
-        names: names.collect(),
-        is_authority: parsed.is_ca(),
-        is_for_servers: is_usable_by(&parsed, Side::Server),
-        valid: Validity {
-            from: to_system_time(parsed.validity().not_before),
-            to: to_system_time(parsed.validity().not_after),
-        },
-    })
+    Ok(Description::of(&parsed))
+}
+
+impl Description {
+    pub(crate) fn of(parsed: &X509Certificate<'_>) -> Self {
+        let alternatives = parsed.subject_alternative_name().ok().flatten();
+        let names = alternatives
+            .iter()
+            .flat_map(|found| &found.value.general_names);
+        let names = names.filter_map(|name| match name {
+            GeneralName::DNSName(host) => Some((*host).to_owned()),
+            GeneralName::IPAddress(bytes) => address(bytes).map(|address| address.to_string()),
+            _ => None,
+        });
+        Self {
+            subject: write_name(parsed.subject()),
+            common_name: common_name(parsed).map(str::to_owned),
+            issuer: write_name(parsed.issuer()),
+            names: names.collect(),
+            is_authority: parsed.is_ca(),
+            is_for_servers: is_usable_by(parsed, Side::Server),
+            valid: Validity {
+                from: to_system_time(parsed.validity().not_before),
+                to: to_system_time(parsed.validity().not_after),
+            },
+        }
+    }
 }

@@ -14,7 +14,7 @@
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
 //! - `certificate`, `der`, `subject`, `names` and `describe`: the contents of a certificate
 //! - `check`: verifies a certificate without a connection
-//! - [`pki`][]: creates authorities and certificates
+//! - [`pki`][]: creates authorities, and issues and renews certificates
 
 mod certificate;
 mod chain;
@@ -47,7 +47,7 @@ pub use client::ClientTls;
 pub use describe::{Description, describe};
 pub use error::{TlsError, Warning};
 pub use keys::{SslKeys, StoreKeys};
-pub use names::{Names, names};
+pub use names::{Names, hosts_overlap, names};
 pub use refusal::explain;
 pub use reload::{Expiry, Tls};
 pub use server::ServerTls;

@@ -55,9 +55,13 @@ pub(crate) fn constrained_common_name(parsed: &X509Certificate<'_>) -> Option<Ho
     })
 }
 
-fn host_in_common_name(parsed: &X509Certificate<'_>) -> Option<Host> {
+pub(crate) fn common_name<'c>(parsed: &'c X509Certificate<'_>) -> Option<&'c str> {
     // Of several common names, the last one is the most specific.
-    let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
+    parsed.subject().iter_common_name().last()?.as_str().ok()
+}
+
+fn host_in_common_name(parsed: &X509Certificate<'_>) -> Option<Host> {
+    let name = common_name(parsed)?;
     if let Ok(address) = name.parse() {
         return Some(Host::Address(address));
     }
@@ -102,6 +106,15 @@ impl Names {
         let addresses = self.addresses.iter().map(IpAddr::to_string);
         self.hosts.iter().cloned().chain(addresses)
     }
+}
+
+/// Whether some host matches both of these names or addresses from certificates.
+pub fn hosts_overlap(one: &str, other: &str) -> bool {
+    if let (Ok(one), Ok(other)) = (one.parse::<IpAddr>(), other.parse::<IpAddr>()) {
+        return one.to_canonical() == other.to_canonical();
+    }
+    let (one, other) = (one.trim_end_matches('.'), other.trim_end_matches('.'));
+    matches_host(one, other) || matches_host(other, one)
 }
 
 /// Compares a host with a name that may begin with `*.`, which replaces one label.

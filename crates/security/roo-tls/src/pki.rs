@@ -1,5 +1,8 @@
 //! A minimal certificate authority, for users who don't have one and for tests.
 
+mod renewal;
+
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
@@ -11,6 +14,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::certificate::parse;
+
+pub use renewal::Verified;
 
 /// Why no certificate was created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -172,6 +177,13 @@ impl Authority {
         names: &[&str],
         validity: Validity,
     ) -> Result<IssuedCertificate, PkiError> {
+        let is_valid = |name: &str| is_host(name.strip_prefix("*.").unwrap_or(name));
+        // The first name becomes the subject, so it must not be read as a distinguished name.
+        if let Some(name) = names.iter().find(|name| !is_valid(name)) {
+            return Err(PkiError(format!(
+                "{name:?} isn't a host name or an IP address"
+            )));
+        }
         let subject = names.first().copied();
         self.issue(&Request {
             subject: subject.ok_or_else(|| PkiError("a server needs a name".into()))?,
@@ -193,12 +205,23 @@ impl Authority {
 
     /// Issues a certificate as described by `request`, with a new private key.
     pub fn issue(&self, request: &Request<'_>) -> Result<IssuedCertificate, PkiError> {
+        let names = request.names.iter().copied().map(str::to_owned).collect();
+        let subject = distinguished_name(request.subject)?;
+        self.sign(subject, names, request.usage, request.validity)
+    }
+
+    fn sign(
+        &self,
+        subject: DistinguishedName,
+        names: Vec<String>,
+        usage: Usage,
+        validity: Validity,
+    ) -> Result<IssuedCertificate, PkiError> {
         let key = new_key()?;
-        let names: Vec<String> = request.names.iter().copied().map(str::to_owned).collect();
         let mut params = CertificateParams::new(names)?;
-        set_common_fields(&mut params, request.subject, request.validity)?;
+        set_common_fields(&mut params, subject, validity);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = match request.usage {
+        params.extended_key_usages = match usage {
             Usage::Server => vec![
                 ExtendedKeyUsagePurpose::ServerAuth,
                 ExtendedKeyUsagePurpose::ClientAuth,
@@ -242,6 +265,12 @@ impl Authority {
     }
 }
 
+/// Whether this is a host name or an IP address.
+pub fn is_host(name: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    (!name.is_empty() && name.chars().all(is_plain)) || name.parse::<IpAddr>().is_ok()
+}
+
 fn to_der(certificate: &str) -> Result<CertificateDer<'static>, PkiError> {
     CertificateDer::from_pem_slice(certificate.as_bytes())
         .map_err(|error| PkiError(error.to_string()))
@@ -254,7 +283,7 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
 
 fn authority_params(subject: &str, validity: Validity) -> Result<CertificateParams, PkiError> {
     let mut params = CertificateParams::default();
-    set_common_fields(&mut params, subject, validity)?;
+    set_common_fields(&mut params, distinguished_name(subject)?, validity);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
@@ -262,14 +291,13 @@ fn authority_params(subject: &str, validity: Validity) -> Result<CertificatePara
 
 fn set_common_fields(
     params: &mut CertificateParams,
-    subject: &str,
+    subject: DistinguishedName,
     validity: Validity,
-) -> Result<(), PkiError> {
-    params.distinguished_name = distinguished_name(subject)?;
+) {
+    params.distinguished_name = subject;
     params.not_before = validity.from.into();
     params.not_after = validity.to.into();
     params.use_authority_key_identifier_extension = true;
-    Ok(())
 }
 
 /// Reads a name as Java writes it: the most specific attribute comes first.

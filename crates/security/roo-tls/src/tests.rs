@@ -8,6 +8,7 @@ mod identities;
 mod kinds;
 mod pss;
 mod reloads;
+mod renewals;
 mod stores;
 
 use std::fs;
