@@ -3,6 +3,9 @@
 //! RooKeeper and Apache ZooKeeper.
 
 mod client;
+mod identity;
+mod private_file;
+mod renew;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -11,14 +14,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use roo_credentials::host_dir::{CA, CA_KEY, HostDir};
+use roo_config::ServerConfig;
+use roo_config::parse::Settings;
+use roo_credentials::host_dir::{CA, CA_KEY, CONFIG, HostDir};
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal;
-use roo_tls::pki::{Authority, Request, Usage, Validity};
+use roo_tls::pki::{Authority, Validity};
 use roo_tls::{Description, PasswordSource, StoreSettings, TlsSettings, describe};
 use serde_json::json;
 
@@ -49,7 +55,7 @@ enum Command {
         #[arg(long, default_value = "RooKeeper CA")]
         name: String,
         /// Days until the certificate expires
-        #[arg(long, default_value_t = 3650)]
+        #[arg(long, default_value_t = 3650, value_parser = days_parser())]
         days: u32,
     },
     /// Create a server's certificate, as server-NAME.pem.
@@ -58,7 +64,7 @@ enum Command {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         /// Days until the certificate expires
-        #[arg(long, default_value_t = 365)]
+        #[arg(long, default_value_t = 365, value_parser = days_parser())]
         days: u32,
     },
     /// Create an application's credentials, and print its settings.
@@ -68,20 +74,15 @@ enum Command {
         /// Name of the user or program, such as alice or CN=alice,OU=ops
         name: String,
         /// Days until the certificate expires
-        #[arg(long, default_value_t = 365)]
+        #[arg(long, default_value_t = 365, value_parser = days_parser())]
         days: u32,
     },
     /// Renew certificates, keeping their names.
     ///
-    /// Servers use a new file without a restart.
-    Renew {
-        /// Files written by `roo cert server` or `roo cert client`
-        #[arg(required = true, value_name = "FILE")]
-        files: Vec<PathBuf>,
-        /// Days until the new certificates expire
-        #[arg(long, default_value_t = 365)]
-        days: u32,
-    },
+    /// A file must contain a certificate from this CA, which may have expired, and its private key. The
+    /// certificate must be the one that the file is named after. Servers use a new file without a
+    /// restart.
+    Renew(renew::RenewArguments),
     /// Show the subject, issuer and expiry date of a certificate.
     Show {
         /// A PEM file with certificates
@@ -115,6 +116,11 @@ struct CheckArguments {
     ca_password_file: Option<PathBuf>,
 }
 
+/// Limits `--days` to a century, because certificates can't express arbitrary dates.
+fn days_parser() -> RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(..=36_500)
+}
+
 /// Runs a subcommand.
 pub fn run(arguments: &CertArguments, out: &mut Output) -> Result<(), Failure> {
     let dir = &arguments.dir;
@@ -123,11 +129,7 @@ pub fn run(arguments: &CertArguments, out: &mut Output) -> Result<(), Failure> {
         Command::Ca { name, days } => create_authority(dir, name, valid(*days), out)?,
         Command::Server { names, days } => issue_server(dir, names, valid(*days), out)?,
         Command::Client { name, days } => client::issue(dir, name, valid(*days), out)?,
-        Command::Renew { files, days } => {
-            for file in files {
-                renew(dir, file, valid(*days), out)?;
-            }
-        }
+        Command::Renew(arguments) => renew::run(dir, arguments, out)?,
         Command::Show { files } => {
             for file in files {
                 show(file, out)?;
@@ -197,10 +199,10 @@ fn create_dir(dir: &Path) -> Result<()> {
 fn issue_server(dir: &Path, names: &[String], validity: Validity, out: &mut Output) -> Result<()> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let name = names.first().copied().unwrap_or_default();
-    let file = new_certificate_path(dir, "server", name)?;
     let issued = load_authority(dir)?
         .server(&names, validity)
         .map_err(issuance_error)?;
+    let file = identity::admit(dir, name, &describe(&issued.certificates)?)?;
     create_file(&file, issued.key_store(), PRIVATE_MODE)?;
     let display_path = absolute(&file);
     let ca = absolute(&dir.join(CA));
@@ -221,40 +223,6 @@ fn issue_server(dir: &Path, names: &[String], validity: Validity, out: &mut Outp
     out.result(
         text,
         &json!({ "file": display_path, "ca": ca, "valid_to": rfc3339(validity.to) }),
-    )?;
-    Ok(())
-}
-
-/// Replaces the file by one with a new key and certificate.
-fn renew(dir: &Path, file: &Path, validity: Validity, out: &mut Output) -> Result<()> {
-    let display_path = file.display();
-    let old = read(file)?;
-    let old = describe(&old).with_context(|| display_path.to_string())?;
-    ensure!(
-        !old.is_authority,
-        Failure::usage(format!(
-            "{display_path} belongs to a CA; create a new one with roo cert ca and another --dir"
-        ))
-    );
-    let names: Vec<&str> = old.names.iter().map(String::as_str).collect();
-    let request = Request {
-        subject: &old.subject,
-        names: &names,
-        usage: if old.is_for_servers {
-            Usage::Server
-        } else {
-            Usage::Client
-        },
-        validity,
-    };
-    let authority = load_authority(dir)?;
-    let issued = authority.issue(&request).map_err(issuance_error)?;
-    client::renew_pkcs12(file, &issued, &authority)?;
-    client::replace(file, issued.key_store().as_bytes())?;
-    let object = json!({ "file": absolute(file), "valid_to": rfc3339(validity.to) });
-    out.result(
-        format_args!("{display_path}: valid until {}", date(validity.to)),
-        &object,
     )?;
     Ok(())
 }
@@ -350,6 +318,14 @@ fn uses_ensemble_ca(dir: &Path, host: &HostDir) -> bool {
             .is_none_or(|own| host.read(CA).is_ok_and(|it| it == own))
 }
 
+/// The configuration of this host's server, if its ensemble's CA signs.
+fn ensemble_config(dir: &Path) -> Option<ServerConfig> {
+    let host = Some(HostDir::from_environment()).filter(|host| uses_ensemble_ca(dir, host))?;
+    let mut settings = Settings::default();
+    settings.read_file(&host.path(CONFIG)).ok()?;
+    settings.config().ok()
+}
+
 /// Reads the authority that `roo cert ca` or `roo init` has created.
 fn load_authority(dir: &Path) -> Result<Authority> {
     let host = HostDir::from_environment();
@@ -376,21 +352,6 @@ fn read(file: &Path) -> Result<String> {
 
 fn issuance_error(error: impl ToString) -> Failure {
     Failure::usage(error.to_string())
-}
-
-/// Returns the path `KIND-NAME.pem` for a new certificate, or an error if it exists. A leading `*.`
-/// is dropped from the name, and characters that are unsafe in file names become `_`.
-fn new_certificate_path(dir: &Path, kind: &str, name: &str) -> Result<PathBuf> {
-    let is_plain = |c: char| c.is_alphanumeric() || "-._@+ ".contains(c);
-    let name: String = name
-        .trim_start_matches("*.")
-        .chars()
-        .map(|c| if is_plain(c) { c } else { '_' })
-        .collect();
-    let file = dir.join(format!("{kind}-{name}.pem"));
-    let advice = format!("replace it with roo cert renew {}", file.display());
-    ensure!(!file.exists(), already_exists_error(&file, &advice));
-    Ok(file)
 }
 
 fn already_exists_error(file: &Path, advice: &str) -> Failure {

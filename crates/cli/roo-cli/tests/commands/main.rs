@@ -28,6 +28,7 @@ mod server;
 mod session_keys;
 mod setup;
 mod shell;
+mod signing;
 mod status;
 mod subtrees;
 mod support;

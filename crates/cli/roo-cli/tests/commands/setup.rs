@@ -294,6 +294,40 @@ fn the_console_has_the_credentials_of_the_command_line_and_needs_its_key() {
 }
 
 #[test]
+fn the_yearly_renewal_does_not_turn_a_forged_file_into_the_superusers() {
+    let a = Host::new();
+    let _server = a.init();
+    a.run("cert client app").assert_code(0);
+    let (file, renew) = (
+        a.home.path().join("client-app.pem"),
+        "cert renew client-app.pem",
+    );
+    a.run(renew).assert_out("for the client x509:CN=app;");
+    a.run("--client-configuration client-app.cfg whoami")
+        .assert_out("CN=app");
+
+    a.run("cert ca --dir forger --name operator").assert_code(0);
+    a.run("cert client --dir forger operator").assert_code(0);
+    let forged = fs::read_to_string(a.home.path().join("forger/client-operator.pem")).unwrap();
+    fs::write(&file, &forged).unwrap();
+    a.run(renew)
+        .refused(2, "this CA didn't issue its certificate");
+    assert_eq!(fs::read_to_string(&file).unwrap(), forged);
+}
+
+#[test]
+fn the_names_of_servers_and_of_the_superuser_stay_apart() {
+    let a = Host::new();
+    a.run("init --host=operator")
+        .refused(2, "the superuser's name");
+    let _server = a.init();
+    for host in ["127.0.0.1", "localhost"] {
+        a.run(&format!("cert client {host}"))
+            .refused(2, "impersonate the server");
+    }
+}
+
+#[test]
 fn a_certificate_for_another_host_stays_out_of_use_on_the_client_port() {
     let a = Host::new();
     let (server, _) = a.init();

@@ -1,33 +1,31 @@
 //! `roo cert client`: an application's credentials in PEM and PKCS12, with the settings that use them.
 
-use std::fs;
-use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
-use roo_config::parse::Settings;
-use roo_credentials::host_dir::{CA, CONFIG, HostDir, OPERATOR_SUBJECT};
+use anyhow::Result;
+use roo_credentials::host_dir::CA;
 use roo_credentials::random_text;
 use roo_proto::ensemble::host_and_port;
 use roo_shell::output::Output;
 use roo_status::probe::client_addresses;
 use roo_tls::describe;
-use roo_tls::pki::{Authority, IssuedCertificate, Validity};
+use roo_tls::pki::Validity;
 use serde_json::json;
 
+use super::identity::{admit, superuser_note};
+use super::private_file::replace;
 use super::{
-    PRIVATE_MODE, PUBLIC_MODE, absolute, create_dir, create_file, date, issuance_error,
-    load_authority, new_certificate_path, read, rfc3339, uses_ensemble_ca,
+    PRIVATE_MODE, PUBLIC_MODE, absolute, create_dir, create_file, date, ensemble_config,
+    issuance_error, load_authority, rfc3339,
 };
 
 const NETTY: &str = "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty";
 
 pub(super) fn issue(dir: &Path, name: &str, validity: Validity, out: &mut Output) -> Result<()> {
-    let mut parts = name.split(',');
-    let common_name = parts.find_map(|part| part.trim().strip_prefix("CN="));
-    let file = new_certificate_path(dir, "client", common_name.unwrap_or(name))?;
     let authority = load_authority(dir)?;
     let issued = authority.client(name, validity).map_err(issuance_error)?;
+    let identity = describe(&issued.certificates)?;
+    let file = admit(dir, name, &identity)?;
     create_dir(dir)?;
     if !dir.join(CA).exists() {
         create_file(&dir.join(CA), authority.certificate(), PUBLIC_MODE)?;
@@ -52,20 +50,17 @@ pub(super) fn issue(dir: &Path, name: &str, validity: Validity, out: &mut Output
         "{server_line}ca={CA}\ncert={}\n",
         file.file_name().unwrap_or_default().display()
     );
+    // Files with these names may have been planted, so their owners don't get the new ones.
     replace(
         p12.as_ref(),
         &issued.pkcs12(authority.certificate(), &password)?,
+        None,
     )?;
-    replace(properties.as_ref(), java.as_bytes())?;
-    replace(cfg.as_ref(), roo.as_bytes())?;
+    replace(properties.as_ref(), java.as_bytes(), None)?;
+    replace(cfg.as_ref(), roo.as_bytes(), None)?;
     create_file(&file, issued.key_store(), PRIVATE_MODE)?;
 
-    let id = describe(&issued.certificates)?.subject;
-    let note = if servers.is_some() && id == OPERATOR_SUBJECT {
-        ", the superuser"
-    } else {
-        ""
-    };
+    let (id, note) = (&identity.subject, superuser_note(dir, &identity));
     let (hosts, kafka) = (
         servers.as_deref().unwrap_or("HOST:2281"),
         stores(["keystore", "truststore"]),
@@ -108,10 +103,7 @@ fn store_settings(names: [&str; 2], file: &str, password: &str) -> String {
 /// The connect string of the ensemble whose CA signs. Members are assumed to use this one's port,
 /// and those that share a host with another are left out.
 fn ensemble_addresses(dir: &Path) -> Option<String> {
-    let host = Some(HostDir::from_environment()).filter(|host| uses_ensemble_ca(dir, host))?;
-    let mut settings = Settings::default();
-    settings.read_file(&host.path(CONFIG)).ok()?;
-    let config = settings.config().ok()?;
+    let config = ensemble_config(dir)?;
     let (member, port) = (config.ensemble?, config.client_tls.secure_address?.port());
     let own = &member
         .ensemble
@@ -126,37 +118,4 @@ fn ensemble_addresses(dir: &Path) -> Option<String> {
             address.or_else(|| (id == member.me).then(|| host_and_port(own, port)))
         });
     Some(Vec::from_iter(addresses).join(","))
-}
-
-/// Puts a renewed certificate into the PKCS12 file beside `pem`, and keeps its password.
-pub(super) fn renew_pkcs12(
-    pem: &Path,
-    issued: &IssuedCertificate,
-    authority: &Authority,
-) -> Result<()> {
-    let properties = read(&pem.with_extension("properties")).unwrap_or_default();
-    let password = properties
-        .lines()
-        .find_map(|it| it.strip_prefix("zookeeper.ssl.keyStore.password="));
-    password.map_or(Ok(()), |password| {
-        replace(
-            &pem.with_extension("p12"),
-            &issued.pkcs12(authority.certificate(), password)?,
-        )
-    })
-}
-
-/// Replaces a private file atomically.
-pub(super) fn replace(file: &Path, content: &[u8]) -> Result<()> {
-    let new = file.with_added_extension("new");
-    // An interrupted command may have left this file behind.
-    let _ = fs::remove_file(&new);
-    create_file(&new, content, PRIVATE_MODE)?;
-    // If root renews a server's file, the server must still be able to read it.
-    if let Ok(old) = fs::metadata(file)
-        && rustix::process::geteuid().is_root()
-    {
-        lchown(&new, Some(old.uid()), Some(old.gid()))?;
-    }
-    fs::rename(&new, file).with_context(|| format!("cannot replace {}", file.display()))
 }

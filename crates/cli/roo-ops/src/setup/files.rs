@@ -9,12 +9,14 @@ use roo_config::exposure::is_loopback;
 use roo_config::parse::Settings;
 use roo_config::pki::PkiSettings;
 use roo_credentials::host_dir::{
-    CA, CA_KEY, CLIENT_CONFIG, CONFIG, DATA, HostDir, OPERATOR, OPERATOR_SUBJECT, SECRET, SERVER,
+    CA, CA_KEY, CLIENT_CONFIG, CONFIG, DATA, HostDir, OPERATOR, OPERATOR_NAME, OPERATOR_SUBJECT,
+    SECRET, SERVER,
 };
 use roo_credentials::join::Grant;
 use roo_proto::ensemble::{host_and_port, is_wildcard};
 use roo_shell::failure::Failure;
 use roo_shell::terminal;
+use roo_tls::pki::is_host;
 use rustix::system::uname;
 
 use super::HostArguments;
@@ -45,19 +47,20 @@ impl HostArguments {
     pub(super) fn check(&self) -> Result<Vec<TcpListener>> {
         let name = self.name();
         for host in self.host.iter().chain([&name]) {
-            let is_name = host
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-            let is_valid = !host.is_empty()
-                && !is_wildcard(host)
-                && (is_name || host.parse::<std::net::IpAddr>().is_ok());
             ensure!(
-                is_valid,
+                is_host(host) && !is_wildcard(host),
                 Failure::usage(format!(
                     "--host: {host:?} isn't a name or an address that others can connect to"
                 ))
             );
         }
+        // The name becomes the subject of the server's certificate, which can also log in as a client.
+        ensure!(
+            name != OPERATOR_NAME,
+            Failure::usage(format!(
+                "--host: {name:?} is the superuser's name; use the host's full name or its address"
+            ))
+        );
         ensure!(
             self.define.iter().all(|it| it.contains('=')),
             Failure::usage("-D: expected KEY=VALUE")

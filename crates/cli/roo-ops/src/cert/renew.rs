@@ -1,0 +1,169 @@
+//! `roo cert renew`. The files may come from the applications, so their content isn't trusted: the CA
+//! must have issued each certificate, and the command line must name its identity.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use roo_credentials::host_dir::{OPERATOR_NAME, OPERATOR_SUBJECT};
+use roo_shell::failure::Failure;
+use roo_shell::output::Output;
+use roo_tls::Description;
+use roo_tls::pki::{Authority, PkiError, Validity};
+use serde_json::json;
+
+use super::identity::{file_name, kind, superuser_note};
+use super::private_file::{Owner, PrivateFile, replace};
+use super::{absolute, date, days_parser, load_authority, now, rfc3339};
+
+#[derive(Args, Debug)]
+pub(super) struct RenewArguments {
+    /// Files written by `roo cert server` or `roo cert client`
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Require this client's certificate, whatever the file's name; needed for the operator's
+    #[arg(long, value_name = "NAME", conflicts_with = "as_server")]
+    as_client: Option<String>,
+    /// Require this server's certificate, whatever the file's name
+    #[arg(long, value_name = "NAME")]
+    as_server: Option<String>,
+    /// Days until the new certificates expire
+    #[arg(long, default_value_t = 365, value_parser = days_parser())]
+    days: u32,
+}
+
+/// A renewed certificate that hasn't been written yet.
+struct Renewal {
+    identity: Description,
+    key_store: String,
+    pkcs12: Option<Vec<u8>>,
+    /// Who had the old key. If root renews a server's file, the server must still be able to read it.
+    owner: Owner,
+}
+
+/// Replaces each file by one with a new key and certificate. If one is refused, none is changed.
+pub(super) fn run(dir: &Path, arguments: &RenewArguments, out: &mut Output) -> Result<()> {
+    let (authority, validity) = (load_authority(dir)?, Validity::days(now(), arguments.days));
+    let mut renewals = Vec::new();
+    for file in &arguments.files {
+        let renewal = prepare(file, arguments, &authority, validity).map_err(|error| {
+            Failure::usage(format!("cannot renew {}: {error:#}", file.display()))
+        })?;
+        renewals.push((file, renewal));
+    }
+    for (file, renewal) in renewals {
+        let (identity, owner) = (&renewal.identity, Some(renewal.owner));
+        if let Some(pkcs12) = &renewal.pkcs12 {
+            replace(&file.with_extension("p12"), pkcs12, owner)?;
+        }
+        replace(file, renewal.key_store.as_bytes(), owner)?;
+        let text = format!(
+            "{}: renewed for {}{}; valid until {}",
+            file.display(),
+            identity_text(identity),
+            superuser_note(dir, identity),
+            date(validity.to)
+        );
+        let object = json!({
+            "file": absolute(file), "kind": kind(identity), "subject": identity.subject,
+            "names": identity.names, "valid_to": rfc3339(validity.to),
+        });
+        out.result(text, &object)?;
+    }
+    Ok(())
+}
+
+fn prepare(
+    file: &Path,
+    arguments: &RenewArguments,
+    authority: &Authority,
+    validity: Validity,
+) -> Result<Renewal> {
+    let PrivateFile { text, owner } = match PrivateFile::read(file) {
+        Ok(old) => old,
+        Err(error) => bail!("{error}; name the file with the certificate and its key"),
+    };
+    let refuse = |reason: PkiError| {
+        Failure::usage(format!(
+            "{reason}; check the file with `roo cert show` and the CA in --dir, or delete the file \
+             and create a new certificate"
+        ))
+    };
+    let old = authority.verify(&text).map_err(refuse)?;
+    let identity = old.description().clone();
+    check_requested(file, arguments, &identity)?;
+    let issued = authority.renew(&old, validity).map_err(refuse)?;
+    let pkcs12 = pkcs12_password(file, owner)?
+        .map(|password| issued.pkcs12(authority.certificate(), &password))
+        .transpose()?;
+    Ok(Renewal {
+        identity,
+        key_store: issued.key_store(),
+        pkcs12,
+        owner,
+    })
+}
+
+/// Checks that the command line names this identity, with an option or else with the file's name.
+fn check_requested(file: &Path, arguments: &RenewArguments, found: &Description) -> Result<()> {
+    let (identity, found_kind) = (identity_text(found), kind(found));
+    let client = arguments.as_client.as_ref().map(|name| ("client", name));
+    let server = arguments.as_server.as_ref().map(|name| ("server", name));
+    if let Some((kind, name)) = client.or(server) {
+        let is_named = found.subject == *name || found.common_name.as_ref() == Some(name);
+        ensure!(
+            kind == found_kind && is_named,
+            "it belongs to {identity}, not to the {kind} {name}; correct --as-{kind}, or find out \
+             who has replaced the file"
+        );
+        return Ok(());
+    }
+    ensure!(
+        file.file_name().is_some_and(|it| *it == *file_name(found)),
+        "it belongs to {identity}, which doesn't match the file's name; if you renamed the file, \
+         add --as-{found_kind} with the name that you expect, and otherwise find out who has \
+         replaced it"
+    );
+    // A pattern such as client-*.pem also matches a file that somebody has planted.
+    ensure!(
+        found.subject != OPERATOR_SUBJECT,
+        "{OPERATOR_SUBJECT} is the superuser of `roo init`; if the file is yours, renew it on its \
+         own with --as-{found_kind} {OPERATOR_NAME}"
+    );
+    Ok(())
+}
+
+fn identity_text(certificate: &Description) -> String {
+    let (kind, subject) = (kind(certificate), &certificate.subject);
+    match &certificate.names[..] {
+        [] => format!("the {kind} x509:{subject}"),
+        names => format!("the {kind} x509:{subject} ({})", names.join(", ")),
+    }
+}
+
+/// The password of the PKCS12 file beside `pem`, if `roo cert client` has written one.
+fn pkcs12_password(pem: &Path, owner: Owner) -> Result<Option<String>> {
+    let read = |extension: &str| -> Result<Option<String>> {
+        let path = pem.with_extension(extension);
+        let context = || format!("cannot use {} (remove it, or restore it)", path.display());
+        let file = match PrivateFile::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            file => file.with_context(context)?,
+        };
+        // Otherwise, the new key would go to somebody who hasn't shown the old one.
+        ensure!(
+            file.owner.user == owner.user,
+            "{} has a different owner; remove it, or give both files to the same user",
+            path.display()
+        );
+        Ok(Some(file.text))
+    };
+    let properties = read("properties")?.unwrap_or_default();
+    let mut lines = properties.lines();
+    let password = lines.find_map(|it| it.strip_prefix("zookeeper.ssl.keyStore.password="));
+    if password.is_some() {
+        read("p12")?;
+    }
+    Ok(password.map(str::to_owned))
+}
