@@ -27,7 +27,7 @@ const HELP: &str = "cargo xtask COMMAND
   ci [--all] [STEP ...]    run the checks for a submission, or with --all, the nightly run
   fix                      format the code and apply the lints' fixes
   tidy                     check the rules that no lint knows
-  gen [--check]            generate code from .proto files
+  gen [--check]            generate code from peer.proto
   sim [--seeds N] [--seed S] [--minutes M] [--injected-bugs [--check]]
                            simulate ensembles with faults (docs/internals/simulation.md)
   fuzz [--minutes N] [TARGET]

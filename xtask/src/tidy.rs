@@ -81,16 +81,10 @@ const OS_SPECIFIC: &[&str] = &[
 ];
 
 /// Files with more than 800 lines, and why they shouldn't be split.
-const LONG_FILES: &[(&str, &str)] = &[
-    (
-        "crates/server/roo-gateway/src/grpc/generated.rs",
-        "made from one .proto file, and read there",
-    ),
-    (
-        "crates/server/roo-peer/src/grpc/generated.rs",
-        "made from one .proto file, and read there",
-    ),
-];
+const LONG_FILES: &[(&str, &str)] = &[(
+    "crates/server/roo-peer/src/grpc/generated.rs",
+    "made from one .proto file, and read there",
+)];
 
 const MAX_LINES: usize = 800;
 const MAX_BLOB: u64 = 100 * 1024;

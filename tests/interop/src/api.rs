@@ -1,9 +1,9 @@
-//! Generates clients from the descriptions of the API, in two languages each, and uses them. Also
-//! compares the answers to random requests with the description.
+//! Generates a client from the OpenAPI description, and uses it. Also compares
+//! the answers to random requests with the description.
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -11,8 +11,6 @@ use clap::Args;
 use roo_testkit::servers::{Kind, Server, empty_dir, fetch, free_port, output_of, root};
 
 use crate::clients::programs;
-
-const PROTO: &str = "crates/server/roo-gateway/proto";
 
 /// Options of `interop api`.
 #[derive(Clone, Copy, Debug, Args)]
@@ -22,7 +20,7 @@ pub(crate) struct ApiArgs {
     seed: Option<u64>,
 }
 
-/// Runs all clients against one server.
+/// Runs both checks against one server.
 pub(crate) fn run(args: ApiArgs) -> Result<()> {
     let work = root().join("target/interop/api");
     empty_dir(&work)?;
@@ -40,7 +38,7 @@ pub(crate) fn run(args: ApiArgs) -> Result<()> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let description = work.join("openapi.json");
     fs::write(&description, fetch(address, "/v1/openapi.json")?)?;
-    let (url, address) = (format!("http://{address}"), address.to_string());
+    let url = format!("http://{address}");
     let source = root().join("tests/interop/clients/api");
     let python = programs::python(&source, &work)?;
 
@@ -52,21 +50,11 @@ pub(crate) fn run(args: ApiArgs) -> Result<()> {
             .arg("--output-path")
             .arg(work.join("rookeeper")),
     )?;
-    compile_proto(
-        &python,
-        &[("--python_out", &work), ("--grpc_python_out", &work)],
-    )?;
-    let script = |name: &str, argument: &str| {
-        let mut command = Command::new(&python);
-        command.arg(source.join(name)).arg(argument);
-        output_of(command.env("PYTHONPATH", &work))
-    };
-    script("openapi.py", &url)?;
-    println!("api: Python, from OpenAPI: ok");
-    script("grpc_client.py", &address)?;
-    println!("api: Python, from .proto: ok");
+    let mut script = Command::new(&python);
+    script.arg(source.join("openapi.py")).arg(&url);
+    output_of(script.env("PYTHONPATH", &work))?;
+    println!("api: generated client: ok");
 
-    test_go(&work, &python, &description, [&url, &address])?;
     // This leaves nodes behind, and changes ACLs.
     test_randomly(args.seed, &python, &description, &url)?;
     println!("api: random requests: ok");
@@ -95,70 +83,5 @@ fn test_randomly(seed: Option<u64>, python: &Path, description: &Path, url: &str
         command.args(["--exclude-path", path]);
     }
     output_of(&mut command)?;
-    Ok(())
-}
-
-/// Generates both clients for Go, and uses them. The API has a URL, and gRPC an address.
-fn test_go(
-    work: &Path,
-    python: &Path,
-    description: &Path,
-    [url, address]: [&str; 2],
-) -> Result<()> {
-    let source = root().join("tests/interop/clients/api/go");
-    let module = work.join("go");
-    output_of(Command::new("cp").arg("-rT").args([&source, &module]))?;
-    let go =
-        |arguments: &[&str]| output_of(Command::new("go").args(arguments).current_dir(&module));
-    for package in ["rookeeper", "keeper", "bin"] {
-        fs::create_dir_all(module.join(package))?;
-    }
-    let description = description.display().to_string();
-    // Unlike `go tool`, this applies GOFLAGS, so it shares the compiled libraries with other builds.
-    let generator = "github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen";
-    let generate = ["run", generator, "-generate", "types,client"];
-    let into = [
-        "-package",
-        "rookeeper",
-        "-o",
-        "rookeeper/client.go",
-        &description,
-    ];
-    go(&[&generate[..], &into[..]].concat())?;
-    for plugin in [
-        "google.golang.org/protobuf/cmd/protoc-gen-go",
-        "google.golang.org/grpc/cmd/protoc-gen-go-grpc",
-    ] {
-        go(&["build", "-o", "bin/", plugin])?;
-    }
-    let keeper = module.join("keeper");
-    compile_proto(python, &[("--go_out", &keeper), ("--go-grpc_out", &keeper)])?;
-    go(&["run", "./openapi", url])?;
-    println!("api: Go, from OpenAPI: ok");
-    go(&["run", "./grpc", address])?;
-    println!("api: Go, from .proto: ok");
-    Ok(())
-}
-
-/// Runs the compiler of .proto files that comes with grpcio-tools, with plugins from the Go module.
-fn compile_proto(python: &Path, outputs: &[(&str, &PathBuf)]) -> Result<()> {
-    let proto = root().join(PROTO);
-    let plugins = root().join("target/interop/api/go/bin");
-    let path = std::env::var("PATH").unwrap_or_default();
-    let mut command = Command::new(python);
-    command
-        .args(["-m", "grpc_tools.protoc", "-I"])
-        .arg(&proto)
-        .env("PATH", format!("{}:{path}", plugins.display()));
-    for (option, directory) in outputs {
-        command.arg(format!("{option}={}", directory.display()));
-        if option.contains("go") {
-            let name = option.replace("_out", "_opt");
-            command.arg(format!(
-                "{name}=Mrookeeper.proto=tests/interop/keeper,paths=source_relative"
-            ));
-        }
-    }
-    output_of(command.arg(proto.join("rookeeper.proto")))?;
     Ok(())
 }

@@ -57,7 +57,7 @@ use roo_testkit::servers::recent_logs;
 enum Command {
     /// Attack a server with many misbehaving clients while it serves a normal one.
     Abuse(abuse::AbuseArgs),
-    /// Generate clients from the descriptions of the HTTP API and the gRPC service, and use them.
+    /// Generate a client from the description of the HTTP API, and use it.
     Api(api::ApiArgs),
     /// Save the changes of an ensemble in MinIO, while both fail, and check the backup.
     Backup(backup::BackupArgs),

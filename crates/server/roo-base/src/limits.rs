@@ -51,16 +51,6 @@ pub const ADMIN_TRANSFER_IDLE: Duration = Duration::from_secs(60);
 /// Warnings and errors that the server keeps for `roo doctor`.
 pub const RECENT_PROBLEMS: usize = 200;
 
-/// Maximum number of outstanding HTTP/2 requests, of which one address gets at most half. Beyond
-/// that, requests wait, and slow clients are disconnected.
-pub const API_REQUESTS: usize = 10_000;
-
-/// Maximum number of concurrent streams on one HTTP/2 connection.
-pub const HTTP2_MAX_STREAMS: u32 = 1000;
-
-/// The flow control window of an HTTP/2 connection, for request bodies.
-pub const API_WINDOW_BYTES: u32 = 1024 * 1024;
-
 /// Admin commands that run at the same time; further ones wait.
 pub const ADMIN_COMMANDS: usize = 4;
 

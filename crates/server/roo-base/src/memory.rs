@@ -52,14 +52,12 @@ pub struct MemoryBudget {
     pub storage_queue: usize,
     /// The messages from one other server that wait for the replica.
     pub receive_queue: usize,
-    /// Each of the HTTP API's five budgets for requests and responses.
+    /// Each of the HTTP API's four budgets for requests and responses.
     pub api_messages: usize,
-    /// Each of its budgets for headers, watch events and the responses to admin commands.
+    /// Each of its budgets for watch events and for the responses to admin commands.
     pub api_queues: usize,
     /// What its watches and sessions keep between requests.
     pub api_streams: usize,
-    /// The buffers of its connections with HTTP/2.
-    pub http2_connections: usize,
     /// The lines that wait for the audit log.
     pub audit_queue: usize,
 }
@@ -101,7 +99,6 @@ impl MemoryBudget {
             api_messages: share(64, 256).max(requests(5).min(256 * MIB)),
             api_queues: share(128, 64),
             api_streams: share(32, 1024),
-            http2_connections: share(24, 1024),
             audit_queue: share(64, 16),
         }
     }
@@ -172,8 +169,7 @@ mod tests {
     fn the_shares_add_up_to_the_limit() {
         for mib in [320, 512, 3000, 100_000] {
             let it = MemoryBudget::new(mib << 20, MIB);
-            let api =
-                5 * it.api_messages + 3 * it.api_queues + it.api_streams + it.http2_connections;
+            let api = 4 * it.api_messages + 2 * it.api_queues + it.api_streams;
             let buffers = it.connections + it.unsynced + it.receive_queue + api;
             assert!(it.tree + buffers as u64 <= it.limit, "{it:?}");
             assert!(it.tree >= it.limit / 2, "{it:?}");

@@ -81,7 +81,7 @@ settings! {
         /// Watches and sessions over HTTP that may be open at the same time. One address gets at most
         /// half of them.
         "admin.api.maxStreams" => api_max_streams: usize = 50000, within(2..=100_000_000);
-        /// Watches in one session over WebSocket or gRPC. 0 means no limit.
+        /// Watches in one session over WebSocket. 0 means no limit.
         "admin.api.maxWatchesPerSession" => api_max_watches: usize = 1000, ceiling;
         /// Allows the command `snapshot`.
         "admin.snapshot.enabled" => snapshot_enabled: bool = true, flag;

@@ -1,4 +1,4 @@
-//! The change feed for REST, WebSocket and gRPC: a listing of a subtree, followed by every change.
+//! The change feed for REST and WebSocket: a listing of a subtree, followed by every change.
 //!
 //! More changes are only fetched from the server once the client has consumed the previous ones, so
 //! a slow client holds at most one batch in memory.

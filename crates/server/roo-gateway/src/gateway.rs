@@ -3,7 +3,7 @@
 //! Callers with the same address and identities use one *shared session*, which is closed a few
 //! seconds after its last use, so that single requests don't each create and close a session.
 //!
-//! A *stream* is a long-lived response: a watch, a feed, or a WebSocket or gRPC session. An *item*
+//! A *stream* is a long-lived response: a watch, a feed, or a WebSocket session. An *item*
 //! is an element of a list in a request, such as an operation of a multi or an ACL entry.
 
 use std::collections::HashMap;
@@ -101,9 +101,9 @@ pub struct Server {
     /// ended, and slow readers are disconnected.
     pub event_bytes: usize,
     pub warn: Warn,
-    /// The maximum number of open streams: watches, feeds, and WebSocket or gRPC sessions.
+    /// The maximum number of open streams: watches, feeds, and WebSocket sessions.
     pub max_streams: usize,
-    /// The maximum number of watches in one WebSocket or gRPC session.
+    /// The maximum number of watches in one WebSocket session.
     pub max_session_watches: usize,
     /// The total memory that streams may keep between requests, for watches, identities and
     /// buffers.
@@ -141,7 +141,7 @@ pub struct Gateway {
     large_parse_permit: Arc<Semaphore>,
 }
 
-/// The gateway, and a caller whose login the server has checked. The routers refuse a request that
+/// The gateway, and a caller whose login the server has checked. The router refuses a request that
 /// doesn't have this among its extensions.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
@@ -654,8 +654,8 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn unread_events_leave_memory_to_other_callers() {
         let gateway = gateway();
-        let mut check = pin!(gateway.timeout().next_check());
-        assert!(check.as_mut().now_or_never().is_none());
+        let mut deadline = pin!(gateway.timeout().deadline());
+        assert!(deadline.as_mut().now_or_never().is_none());
         let take = |address: [u8; 4]| {
             let take = gateway.event_memory_reserver(address.into());
             iter::from_fn(move || take(8 << 20)).collect::<Vec<_>>()
@@ -663,6 +663,7 @@ pub(crate) mod tests {
         let sessions = [[10, 0, 0, 1], [10, 0, 0, 1], [10, 0, 0, 2]].map(take);
         assert_eq!(sessions.each_ref().map(Vec::len), [4, 0, 2]);
         // Slow readers must go soon.
-        assert!(check.await < gateway.timeout().max());
+        let soon = gateway.timeout().max() / 2;
+        assert!(tokio::time::timeout(soon, deadline).await.is_ok());
     }
 }

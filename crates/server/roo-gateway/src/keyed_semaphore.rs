@@ -10,15 +10,14 @@ use tokio::sync::Semaphore;
 
 /// A map of semaphores that are created on demand, and dropped when they are no longer referenced.
 #[derive(Debug)]
-pub struct KeyedSemaphore<K> {
+pub(crate) struct KeyedSemaphore<K> {
     permits_per_key: usize,
     semaphores: Mutex<HashMap<K, Weak<Semaphore>>>,
 }
 
 impl<K: Eq + Hash> KeyedSemaphore<K> {
     /// Creates an empty map whose semaphores will have `permits` permits each.
-    #[must_use]
-    pub fn new(permits: usize) -> Self {
+    pub(crate) fn new(permits: usize) -> Self {
         let semaphores = Mutex::default();
         Self {
             permits_per_key: permits,
@@ -27,7 +26,7 @@ impl<K: Eq + Hash> KeyedSemaphore<K> {
     }
 
     /// Returns the semaphore for `key`, creating it if necessary.
-    pub fn get(&self, key: K) -> Arc<Semaphore> {
+    pub(crate) fn get(&self, key: K) -> Arc<Semaphore> {
         let mut semaphores = self.semaphores.lock();
         if let Some(semaphore) = semaphores.get(&key).and_then(Weak::upgrade) {
             return semaphore;

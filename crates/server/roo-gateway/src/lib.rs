@@ -1,9 +1,9 @@
-//! The API for clients that don't speak ZooKeeper's protocol: REST, WebSocket and gRPC. Each request
+//! The API for clients that don't speak ZooKeeper's protocol: REST and WebSocket. Each request
 //! is executed in an ordinary session of `roo-client`; this crate knows the server only by the
 //! functions in [`Server`].
 //!
-//! To serve the API, mount [`rest::router`] and [`grpc::router`], check the login of each request, and
-//! add a [`RequestContext`] to its extensions. The routers read bodies themselves, within the limits.
+//! To serve the API, mount [`rest::router`], check the login of each request, and add a
+//! [`RequestContext`] to its extensions. The router reads bodies itself, within the limits.
 //!
 //! In reading order:
 //! - [`caller`]: a client's address and identities
@@ -14,10 +14,9 @@
 //! - [`gateway`]: the sessions of callers, and the limits on them
 //! - `operation`: the protocol-independent form of a request, and its execution
 //! - `feed`: the change feed
-//! - `session`: the loop of a session over WebSocket or gRPC
 //! - `json`, `json_errors`: the API's JSON types, and readable errors for invalid JSON
 //! - [`http`]: helpers for responses and query parameters, which `roo-http` uses too
-//! - `websocket`, [`rest`], [`grpc`]: the three protocols
+//! - `websocket`, [`rest`]: the two protocols
 
 #![forbid(unsafe_code)]
 
@@ -25,7 +24,6 @@ pub mod caller;
 mod fair_semaphore;
 mod feed;
 pub mod gateway;
-pub mod grpc;
 pub mod http;
 mod json;
 mod json_errors;
@@ -34,13 +32,11 @@ mod operation;
 mod problem;
 mod receive_budget;
 pub mod rest;
-mod session;
 mod timeout;
 mod websocket;
 
 pub use caller::Caller;
 pub use gateway::{Gateway, RequestContext, Server, spawn_blocking_with_permit};
-pub use keyed_semaphore::KeyedSemaphore;
 pub use operation::acl_entry;
 pub use problem::Problem;
 pub use timeout::{AdaptiveTimeout, Deadline};

@@ -1,4 +1,4 @@
-//! The operations of the API. REST, WebSocket and gRPC decode their requests into an [`Operation`], and
+//! The operations of the API. REST and WebSocket decode their requests into an [`Operation`], and
 //! encode its [`Outcome`].
 
 use std::time::Duration;
@@ -130,16 +130,14 @@ pub(crate) enum Outcome {
 
 impl RequestContext {
     /// Executes a single request in the caller's shared session. That session is short-lived, so
-    /// ephemeral nodes are rejected; `advice` is the error's hint on how to open a dedicated
-    /// session.
+    /// ephemeral nodes are rejected.
     pub(crate) async fn execute_shared(
         &self,
         operation: Operation,
-        advice: &str,
     ) -> Result<(Outcome, ResponsePermit), Problem> {
         if operation.creates_ephemeral() {
-            let why = format!("an ephemeral node needs a long-lived session: {advice}");
-            return Err(Problem::bad_request(&why));
+            let why = "an ephemeral node needs a long-lived session: open one (see /v1/session)";
+            return Err(Problem::bad_request(why));
         }
         let client = self.gateway.client(&self.caller).await?;
         let permit = self.reserve_response(&operation).await;

@@ -1,4 +1,4 @@
-//! [`Problem`], the error type of the REST, WebSocket and gRPC API, and the mapping from
+//! [`Problem`], the error type of the REST and WebSocket API, and the mapping from
 //! ZooKeeper's errors to HTTP status codes.
 
 use hyper::StatusCode;
@@ -8,7 +8,7 @@ use roo_client::{Error, ErrorKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Why a request has failed, over HTTP or gRPC.
+/// Why a request has failed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Problem {
     #[serde(skip)]

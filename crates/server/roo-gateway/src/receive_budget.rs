@@ -42,7 +42,8 @@ struct MessageState {
     bytes_since_renewal: usize,
     /// Whether this is the stream's first message, whose deadline runs even before its first byte.
     is_first_message: bool,
-    /// Whether the size is rounded up to whole KiB. If not, messages below 1 KiB reserve nothing.
+    /// Whether the size is rounded up to whole KiB. It isn't for a session's messages, so that
+    /// small ones reserve nothing, and a session keeps working while others exhaust the budget.
     rounds_up: bool,
 }
 
@@ -80,7 +81,7 @@ impl ReceiveBudget {
         if body.size_hint().lower() > max as u64 {
             return too_large();
         }
-        self.count_small_messages(true);
+        self.0.lock().rounds_up = true;
         let (mut body, mut buffer) = (body.into_data_stream(), BytesMut::new());
         while let Some(chunk) = self.next_chunk(&mut body).await? {
             if buffer.len() + chunk.len() > max {
@@ -93,10 +94,7 @@ impl ReceiveBudget {
     }
 
     /// Waits for the next chunk of a body. Fails if the current message misses its deadline.
-    pub(crate) async fn next_chunk(
-        &self,
-        body: &mut BodyDataStream,
-    ) -> Result<Option<Bytes>, Problem> {
+    async fn next_chunk(&self, body: &mut BodyDataStream) -> Result<Option<Bytes>, Problem> {
         tokio::select! {
             biased;
             chunk = body.next() => chunk.transpose().map_err(|_| {
@@ -110,7 +108,7 @@ impl ReceiveBudget {
     }
 
     /// Counts received bytes, and waits until memory is reserved for them or the deadline passes.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
+    async fn reserve(&self, bytes: usize) -> Result<(), Problem> {
         self.record_received(bytes);
         let reserved = poll_fn(|context| self.poll_memory(context)).await;
         reserved.map_err(|_| {
@@ -129,11 +127,6 @@ impl ReceiveBudget {
         ) = (0, 0, false);
         (state.deadline, state.pending_reservation) = (None, None);
         state.reserved.take()
-    }
-
-    /// Sets whether messages of less than a KiB need memory, and so may have to wait for it.
-    pub(crate) fn count_small_messages(&self, are_counted: bool) {
-        self.0.lock().rounds_up = are_counted;
     }
 
     /// Subtracts received bytes that don't belong to the message, such as WebSocket pings.

@@ -143,12 +143,10 @@ impl Call {
         respond: impl FnOnce(Outcome) -> Response,
     ) -> Result<Response, Problem> {
         self.query.finish()?;
-        let advice = "open one (see /v1/session)";
-        let (outcome, mut permit) = self.context.execute_shared(operation, advice).await?;
+        let (outcome, mut permit) = self.context.execute_shared(operation).await?;
         let mut response = respond(outcome);
         permit.shrink_to(usize::try_from(response.size_hint().lower()).unwrap_or(usize::MAX));
-        // With HTTP/2, extensions live until the client has read the response, and so does the
-        // permit.
+        // Keep the permit while the response waits for the server to reserve memory for sending it.
         response.extensions_mut().insert(Arc::new(permit));
         Ok(response)
     }

@@ -72,17 +72,6 @@ impl AdaptiveTimeout {
         })))
     }
 
-    /// Waits until the next check for slow clients is due, and returns the timeout to apply in it.
-    pub async fn next_check(&self) -> Duration {
-        tokio::select! {
-            () = sleep((self.max / 2).max(GRACE_PERIOD)) => self.max,
-            () = self.contention.notified() => {
-                sleep(CONTENDED_TIMEOUT).await;
-                CONTENDED_TIMEOUT.min(self.max)
-            }
-        }
-    }
-
     /// Awaits `step` with the adaptive timeout.
     ///
     /// # Errors

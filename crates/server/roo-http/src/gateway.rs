@@ -1,4 +1,4 @@
-//! Connects `roo-gateway`, the REST, WebSocket and gRPC API, to this server. The gateway's client
+//! Connects `roo-gateway`, the REST and WebSocket API, to this server. The gateway's client
 //! sessions reach the I/O threads over in-process streams.
 
 use std::sync::Arc;

@@ -8,8 +8,7 @@
 //! In reading order:
 //! - `port`: opens the ports
 //! - `listener`: accepts connections, with or without TLS
-//! - `request_budget`, `connection_budget`, `header_frames`: limit the memory used for HTTP/2
-//! - `slow_reader`, `response_budget`: end connections whose clients don't read their responses
+//! - `slow_reader`: ends connections whose clients don't read their responses
 //! - `state`, `response`: what the handlers share, and how they build responses
 //! - `router`: all routes
 //! - `cross_origin`: refuses requests from other web sites
@@ -23,19 +22,15 @@
 mod api;
 mod authorization;
 mod commands;
-mod connection_budget;
 mod console;
 mod cross_origin;
 mod data_commands;
-mod header_frames;
 mod join;
 mod listener;
 mod port;
 mod probes;
 mod prometheus;
-mod request_budget;
 mod response;
-mod response_budget;
 mod restore;
 mod router;
 mod slow_reader;

@@ -1,5 +1,5 @@
 //! A server's HTTP endpoints: admin commands, health probes, metrics, the web console, and the REST
-//! and gRPC API for clients. [`roo_server::access`] makes the authorisation decisions.
+//! and WebSocket API for clients. [`roo_server::access`] makes the authorisation decisions.
 //!
 //! - `server`: starts and stops a server with these ports ([`ServerWithHttp`])
 //! - `http`: the ports, their connections and their routes

@@ -91,7 +91,7 @@ impl ServerWithHttp {
         })
     }
 
-    /// The gateway, which manages the sessions of REST, WebSocket and gRPC clients.
+    /// The gateway, which manages the sessions of REST and WebSocket clients.
     #[must_use]
     pub const fn gateway(&self) -> &Arc<Gateway> {
         &self.backend.gateway

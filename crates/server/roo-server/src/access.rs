@@ -50,7 +50,7 @@ pub struct Principal {
 pub enum Port {
     /// `clientPort` or `secureClientPort`.
     Client,
-    /// The admin port, with its commands, the console, `/v1` and gRPC.
+    /// The admin port, with its commands, the console and `/v1`.
     Admin,
 }
 
@@ -206,7 +206,7 @@ pub fn is_request_allowed(config: &ServerConfig, ids: &[Id], op: i32, has_token:
             ))
 }
 
-/// Checks that the API (`/v1` and gRPC) is enabled. Its callers get ordinary sessions, whose
+/// Checks that the API (`/v1`) is enabled. Its callers get ordinary sessions, whose
 /// requests are checked by [`is_request_allowed`].
 ///
 /// # Errors

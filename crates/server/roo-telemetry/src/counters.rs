@@ -255,11 +255,7 @@ counters! {
     limit admin_transfers,
     /// Admin commands and console requests refused because their arguments were too long.
     limit admin_request_size,
-    /// Requests over HTTP/2 refused because too many were waiting.
-    limit http2_requests,
-    /// Connections with HTTP/2 closed because there was no memory for them.
-    limit http2_memory,
-    /// Requests over HTTP/1 refused because their headers were too long.
+    /// Requests over HTTP refused because their headers were too long.
     limit http_header_size,
     /// Four-letter words refused.
     limit four_letter_queue,

@@ -11,7 +11,7 @@ use roo_testkit::servers::pause;
 use roo_testkit::wire::{self, ConnectRequest, Encoder, op};
 
 use super::program::{Api, Op, Program};
-use super::requests::{AUTHORIZATION, OWNER, Requests, http_head};
+use super::requests::{OWNER, Requests, http_head};
 
 /// How long a client waits for the replies to a step.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,7 +126,7 @@ impl Pipe {
         }
         for _ in 0..step.requests {
             let request = match step.api {
-                Api::Native | Api::Grpc => requests.native(),
+                Api::Native => requests.native(),
                 Api::Rest => requests.rest(),
                 Api::WebSocket => requests.websocket(),
             };
@@ -232,50 +232,10 @@ fn flood_new_connection(
     let mut pipe = match api {
         Api::Native => Pipe::session(target, requests.program.identities, reads)?,
         Api::Rest | Api::WebSocket => Pipe::open(target.http, api, reads)?,
-        Api::Grpc => {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            return runtime.block_on(flood_grpc(target, requests, deadline));
-        }
     };
     if api == Api::WebSocket {
         let headers = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==";
         pipe.send(http_head("GET", "/v1/session", headers).as_bytes());
     }
     Ok(pipe.flood(requests, deadline))
-}
-
-async fn flood_grpc(
-    target: Target,
-    requests: &mut Requests<'_>,
-    deadline: Instant,
-) -> Result<usize> {
-    let stream = tokio::net::TcpStream::connect(target.http).await?;
-    let (mut sender, connection) = h2::client::handshake(stream).await?;
-    tokio::spawn(connection);
-    let (mut sent_bytes, reads) = (0, requests.step.reads_replies);
-    for _ in (0..requests.step.requests).take_while(|_| Instant::now() < deadline) {
-        let (method, message) = requests.grpc();
-        let head =
-            hyper::Request::post(format!("http://localhost/rookeeper.v1.ZooKeeper/{method}"))
-                .header("content-type", "application/grpc")
-                .header("authorization", AUTHORIZATION);
-        let Ok((response, mut body)) = sender.send_request(head.body(())?, false) else {
-            break;
-        };
-        sent_bytes += message.len();
-        body.send_data(message.into(), true)?;
-        tokio::spawn(async move {
-            let mut body = response.await?.into_body();
-            while let Some(Ok(chunk)) = body.data().await {
-                body.flow_control()
-                    .release_capacity(if reads { chunk.len() } else { 0 })?;
-            }
-            anyhow::Ok(())
-        });
-        tokio::task::yield_now().await;
-    }
-    tokio::time::sleep(LINGER).await;
-    Ok(sent_bytes)
 }

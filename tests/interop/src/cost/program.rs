@@ -42,7 +42,6 @@ pub(crate) enum Api {
     Native,
     Rest,
     WebSocket,
-    Grpc,
 }
 
 /// Requests of one kind, sent without waiting for their replies.
@@ -91,7 +90,7 @@ fn size(random: &mut Random, max: usize) -> usize {
 
 impl Step {
     fn random(random: &mut Random) -> Self {
-        let other_api = random.pick(&[Api::Rest, Api::WebSocket, Api::Grpc]);
+        let other_api = random.pick(&[Api::Rest, Api::WebSocket]);
         Self {
             op: random.pick(&OPS),
             api: random.pick(&[Api::Native, Api::Native, other_api]),

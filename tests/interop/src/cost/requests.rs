@@ -210,73 +210,13 @@ impl Requests<'_> {
         ]
         .concat()
     }
-
-    /// The name of a gRPC method, and its request.
-    pub(super) fn grpc(&mut self) -> (&'static str, Vec<u8>) {
-        let (name, path, fields) = self.json();
-        let text = |number, value: &Value| {
-            value
-                .as_str()
-                .map_or_else(Vec::new, |it| field(number, it.as_bytes()))
-        };
-        let mut message = if path.is_empty() {
-            Vec::new()
-        } else {
-            field(1, path.as_bytes())
-        };
-        for entry in fields["acl"].as_array().into_iter().flatten() {
-            message.extend(field(
-                2,
-                &[
-                    text(1, &entry["scheme"]),
-                    text(2, &entry["id"]),
-                    text(3, &entry["permissions"]),
-                ]
-                .concat(),
-            ));
-        }
-        for change in fields["changes"].as_array().into_iter().flatten() {
-            let mut kinds = (1..).zip(["create", "set", "delete", "check"]);
-            let number = kinds
-                .find(|(_, it)| change["op"] == *it)
-                .map_or(1, |it| it.0);
-            message.extend(field(
-                1,
-                &field(
-                    number,
-                    &[text(1, &change["path"]), text(2, &change["text"])].concat(),
-                ),
-            ));
-        }
-        let method = match name {
-            "multi" => "Multi",
-            "set_acl" => "SetAcl",
-            "acl" => "GetAcl",
-            "get" => "Get",
-            "watch" => "Watch",
-            _ => "Children",
-        };
-        (method, Encoder::new().flag(false).buffer(Some(&message)).0)
-    }
 }
 
 /// The login of [`OWNER`] for HTTP.
-pub(super) const AUTHORIZATION: &str = "Basic b3duZXI6eA==";
+const AUTHORIZATION: &str = "Basic b3duZXI6eA==";
 
 pub(super) fn http_head(method: &str, target: &str, headers: &str) -> String {
     format!(
         "{method} {target} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {AUTHORIZATION}\r\n{headers}\r\n\r\n"
     )
-}
-
-/// A field of a protobuf message that has a length.
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut length) = (vec![number << 3 | 2], content.len());
-    while length >= 0x80 {
-        bytes.push(length.to_le_bytes()[0] | 0x80);
-        length >>= 7;
-    }
-    bytes.push(length.to_le_bytes()[0]);
-    bytes.extend_from_slice(content);
-    bytes
 }

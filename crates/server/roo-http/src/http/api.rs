@@ -1,5 +1,5 @@
-//! Serves the client API: REST below `/v1/`, and gRPC. The routes come from `roo-gateway`. This
-//! module adds authentication, CORS, and memory accounting for responses.
+//! Serves the client API below `/v1/`. The routes come from `roo-gateway`. This module adds
+//! authentication, CORS, and memory accounting for responses.
 
 use std::sync::Arc;
 
@@ -13,24 +13,19 @@ use hyper::header::{
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, CONTENT_TYPE, VARY,
 };
 use hyper::{Method, StatusCode};
-use roo_gateway::{Problem, RequestContext, grpc, rest};
+use roo_gateway::{Problem, RequestContext, rest};
 use roo_server::access;
 
+use super::authorization;
 use super::cross_origin::allowed_origin;
 use super::listener::Caller;
 use super::state::AppState;
-use super::{authorization, probes};
 
 /// The routes below `/v1/`.
 pub(super) fn rest(state: &Arc<AppState>) -> Router {
     rest::router()
         .route_layer(from_fn_with_state(Arc::clone(state), serve_rest))
         .route_layer(from_fn_with_state(Arc::clone(state), cors))
-}
-
-/// The routes of the gRPC services.
-pub(super) fn grpc(state: &Arc<AppState>) -> Router {
-    grpc::router().route_layer(from_fn_with_state(Arc::clone(state), serve_grpc))
 }
 
 /// Middleware that adds CORS headers for allowed origins. The CORS layer of `tower-http` isn't
@@ -85,20 +80,6 @@ async fn serve_rest(
     let (head, body) = response.into_parts();
     let body = body.collect().await.unwrap_or_default().to_bytes();
     Response::from_parts(head, state.reserve_response(body).await)
-}
-
-async fn serve_grpc(
-    State(state): State<Arc<AppState>>,
-    Extension(caller): Extension<Arc<Caller>>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    let is_ready = probes::readiness(state.backend()).is_ok();
-    request.extensions_mut().insert(grpc::Readiness(is_ready));
-    match authenticate(&state, &caller, &mut request).await {
-        Ok(()) => next.run(request).await,
-        Err(problem) => grpc::error_response(problem),
-    }
 }
 
 /// Adds the [`RequestContext`] to a request, if its caller may use the API.

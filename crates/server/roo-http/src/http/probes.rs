@@ -25,7 +25,7 @@ pub(super) async fn ready(State(state): State<Arc<AppState>>) -> (StatusCode, St
 }
 
 /// `Ok` if the server is ready for clients. Both variants contain an explanation.
-pub(super) fn readiness(backend: Option<&Backend>) -> Result<&'static str, &'static str> {
+fn readiness(backend: Option<&Backend>) -> Result<&'static str, &'static str> {
     let backend = backend.ok_or("not ready: loading the data")?;
     let admin = &backend.admin;
     if admin

@@ -8,7 +8,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use hyper::header::{HOST, HeaderValue, STRICT_TRANSPORT_SECURITY};
+use hyper::header::STRICT_TRANSPORT_SECURITY;
 use hyper::{Method, StatusCode};
 use tower::ServiceExt as _;
 
@@ -60,21 +60,14 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
         ))
         .merge(monitoring.route_layer(guard(Exemption::AnyHost)))
         .with_state(Arc::clone(state))
-        // Compat: C-229 Apache's AdminServer has no REST or gRPC API for clients.
+        // Compat: C-229 Apache's AdminServer has no REST API for clients.
         .merge(api::rest(state).route_layer(guard(Exemption::AllowedOrigins)))
-        .merge(api::grpc(state).route_layer(guard(Exemption::None)))
         // Compat: C-222 Apache's AdminServer has no web console.
         .merge(console())
 }
 
 /// Handles a request. Handlers find its sender in the extension `Arc<Caller>`.
 pub(super) async fn serve(router: Router, caller: Arc<Caller>, mut request: Request) -> Response {
-    // HTTP/2 has the host in the URI.
-    if let Some(host) = request.uri().authority()
-        && let Ok(host) = HeaderValue::from_str(host.as_str())
-    {
-        request.headers_mut().entry(HOST).or_insert(host);
-    }
     // `roo console` puts its key into the path, and has checked it.
     if caller.principal.is_some()
         && let Some(target) = request.uri().path_and_query()

@@ -2,14 +2,11 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use roo_base::limits;
 use roo_gateway::{AdaptiveTimeout, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use super::connection_budget::ConnectionBudget;
 
 /// Wraps a stream, and fails writes with `TimedOut` if the client reads too slowly.
 pub(super) struct SlowReader<S> {
@@ -19,22 +16,15 @@ pub(super) struct SlowReader<S> {
     deadline: Option<Deadline>,
     /// Bytes written since the deadline was last cleared.
     bytes_written: usize,
-    /// The memory accounting of an HTTP/2 connection, to which all traffic is reported.
-    budget: Option<Arc<ConnectionBudget>>,
 }
 
 impl<S> SlowReader<S> {
-    pub(super) const fn new(
-        stream: S,
-        timeout: AdaptiveTimeout,
-        budget: Option<Arc<ConnectionBudget>>,
-    ) -> Self {
+    pub(super) const fn new(stream: S, timeout: AdaptiveTimeout) -> Self {
         Self {
             stream,
             timeout,
             deadline: None,
             bytes_written: 0,
-            budget,
         }
     }
 
@@ -47,11 +37,7 @@ impl<S> SlowReader<S> {
         let Poll::Ready(written) = written else {
             return self.poll_deadline(context).map(Err);
         };
-        let count = written.as_ref().copied().unwrap_or(0);
-        if let Some(budget) = &self.budget {
-            budget.record_write(count);
-        }
-        self.bytes_written += count;
+        self.bytes_written += written.as_ref().copied().unwrap_or(0);
         if self.bytes_written >= limits::ADMIN_STEP_BYTES {
             self.reset_deadline();
         }
@@ -76,12 +62,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for SlowReader<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        if let Some(budget) = &self.budget {
-            budget.record_read(&buffer.filled()[before..]);
-        }
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
@@ -115,9 +96,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
             return self.poll_deadline(context).map(Err);
         }
         self.reset_deadline();
-        if let Some(budget) = &self.budget {
-            budget.record_flush();
-        }
         flushed
     }
 

@@ -40,14 +40,12 @@ pub(super) struct AppState {
     /// Where the port listens.
     pub(super) address: SocketAddr,
     pub(super) config: AdminConfig,
-    pub(super) memory: MemoryBudget,
+    memory: MemoryBudget,
     pub(super) timeout: AdaptiveTimeout,
     /// Empty until the server has loaded its data.
     backend: OnceLock<Backend>,
     /// Memory for responses that clients haven't read yet, in KiB.
     response_memory: Arc<Semaphore>,
-    /// Memory for responses that clients with HTTP/2 haven't read yet, in KiB.
-    pub(super) http2_memory: Arc<Semaphore>,
     /// Limits the number of admin commands that run at the same time.
     pub(super) command_permits: Arc<Semaphore>,
     /// Limits concurrent metrics requests separately, so that slow commands don't delay them.
@@ -85,7 +83,6 @@ impl AppState {
             command_permits: Arc::new(Semaphore::new(limits::ADMIN_COMMANDS)),
             metrics_permits: Arc::new(Semaphore::new(METRICS_REQUESTS)),
             restore_permit: Arc::new(Semaphore::new(1)),
-            http2_memory: Arc::new(Semaphore::new(memory.api_messages / 1024)),
             response_memory: Arc::new(Semaphore::new(memory.api_queues / 1024)),
         }
     }

@@ -6,7 +6,6 @@
 //! - admin port: show statistics, `snapshot`, `restore`, `shed_connections`
 //! - console: read, write, take a snapshot
 //! - `/v1`: read, write
-//! - gRPC: read, write
 //! - the port between servers: ask for the status, as another server
 
 mod callers;
@@ -176,7 +175,7 @@ fn check(lines: &str, is_protected: bool, expected: &str) {
         table.push_str(format!("{name:25} {}", groups.concat()).trim_end());
         table.push('\n');
     }
-    let head = format!("\n{:26}client admin  web    /v1    gRPC   peer", "");
+    let head = format!("\n{:26}client admin  web    /v1    peer", "");
     assert!(head + &table == expected, "{table}");
 }
 
@@ -185,17 +184,17 @@ const PLAIN: &str = "clientPort=PORT\nclientPortAddress=127.0.0.1\n";
 #[test]
 fn an_open_server() {
     let expected = "
-                          client admin  web    /v1    gRPC   peer
-anonymous                 yy-    yyyy   yyy    yy     yy     -
-invented digest user      yy-    yyyy   yyy    yy     yy     -
-JAAS user                 yyy    yyyy   yyy    yy     yy     -
-superDigest               yyy    yyyy   yyy    yy     yy     -
-client certificate        yyy    yyyy   yyy    yy     yy     -
-superuser's certificate   yyy    yyyy   yyy    yy     yy     -
-same, servers' authority  ---    y---   yyy    yy     yy     -
-server's certificate      ---    y---   yyy    yy     yy     y
-admin token               yyy    yyyy   yyy    --     --     -
-behind a proxy            yy-    y---   ---    --     --     -
+                          client admin  web    /v1    peer
+anonymous                 yy-    yyyy   yyy    yy     -
+invented digest user      yy-    yyyy   yyy    yy     -
+JAAS user                 yyy    yyyy   yyy    yy     -
+superDigest               yyy    yyyy   yyy    yy     -
+client certificate        yyy    yyyy   yyy    yy     -
+superuser's certificate   yyy    yyyy   yyy    yy     -
+same, servers' authority  ---    y---   yyy    yy     -
+server's certificate      ---    y---   yyy    yy     y
+admin token               yyy    yyyy   yyy    --     -
+behind a proxy            yy-    y---   ---    --     -
 ";
     check(PLAIN, false, expected);
 }
@@ -203,17 +202,17 @@ behind a proxy            yy-    y---   ---    --     --     -
 #[test]
 fn a_server_with_a_protected_node() {
     let expected = "
-                          client admin  web    /v1    gRPC   peer
-anonymous                 ---    y--y   ---    --     --     -
-invented digest user      ---    y--y   ---    --     --     -
-JAAS user                 y--    yy-y   y-y    y-     y-     -
-superDigest               yyy    yyyy   ---    yy     yy     -
-client certificate        y--    yy-y   y-y    y-     y-     -
-superuser's certificate   yyy    yyyy   ---    yy     yy     -
-same, servers' authority  ---    y---   ---    --     --     -
-server's certificate      ---    y---   ---    --     --     y
-admin token               --y    yyyy   ---    --     --     -
-behind a proxy            ---    y---   ---    --     --     -
+                          client admin  web    /v1    peer
+anonymous                 ---    y--y   ---    --     -
+invented digest user      ---    y--y   ---    --     -
+JAAS user                 y--    yy-y   y-y    y-     -
+superDigest               yyy    yyyy   ---    yy     -
+client certificate        y--    yy-y   y-y    y-     -
+superuser's certificate   yyy    yyyy   ---    yy     -
+same, servers' authority  ---    y---   ---    --     -
+server's certificate      ---    y---   ---    --     y
+admin token               --y    yyyy   ---    --     -
+behind a proxy            ---    y---   ---    --     -
 ";
     check(PLAIN, true, expected);
 }
@@ -221,17 +220,17 @@ behind a proxy            ---    y---   ---    --     --     -
 #[test]
 fn a_server_whose_clients_need_certificates() {
     let expected = "
-                          client admin  web    /v1    gRPC   peer
-anonymous                 ---    y---   ---    --     --     -
-invented digest user      ---    y---   ---    --     --     -
-JAAS user                 ---    y---   ---    --     --     -
-superDigest               ---    yyyy   ---    --     --     -
-client certificate        yyy    yyyy   yyy    --     --     -
-superuser's certificate   yyy    yyyy   yyy    --     --     -
-same, servers' authority  ---    y---   ---    --     --     -
-server's certificate      ---    y---   ---    --     --     y
-admin token               ---    yyyy   ---    --     --     -
-behind a proxy            ---    y---   ---    --     --     -
+                          client admin  web    /v1    peer
+anonymous                 ---    y---   ---    --     -
+invented digest user      ---    y---   ---    --     -
+JAAS user                 ---    y---   ---    --     -
+superDigest               ---    yyyy   ---    --     -
+client certificate        yyy    yyyy   yyy    --     -
+superuser's certificate   yyy    yyyy   yyy    --     -
+same, servers' authority  ---    y---   ---    --     -
+server's certificate      ---    y---   ---    --     y
+admin token               ---    yyyy   ---    --     -
+behind a proxy            ---    y---   ---    --     -
 ";
     check("", false, expected);
 }
@@ -239,17 +238,17 @@ behind a proxy            ---    y---   ---    --     --     -
 #[test]
 fn a_server_whose_clients_must_log_in() {
     let expected = "
-                          client admin  web    /v1    gRPC   peer
-anonymous                 ---    y---   ---    --     --     -
-invented digest user      ---    y---   ---    --     --     -
-JAAS user                 yyy    yyyy   yyy    yy     yy     -
-superDigest               ---    yyyy   ---    --     --     -
-client certificate        ---    y---   ---    --     --     -
-superuser's certificate   ---    yyyy   ---    --     --     -
-same, servers' authority  ---    y---   ---    --     --     -
-server's certificate      ---    y---   ---    --     --     y
-admin token               --y    yyyy   ---    --     --     -
-behind a proxy            ---    y---   ---    --     --     -
+                          client admin  web    /v1    peer
+anonymous                 ---    y---   ---    --     -
+invented digest user      ---    y---   ---    --     -
+JAAS user                 yyy    yyyy   yyy    yy     -
+superDigest               ---    yyyy   ---    --     -
+client certificate        ---    y---   ---    --     -
+superuser's certificate   ---    yyyy   ---    --     -
+same, servers' authority  ---    y---   ---    --     -
+server's certificate      ---    y---   ---    --     y
+admin token               --y    yyyy   ---    --     -
+behind a proxy            ---    y---   ---    --     -
 ";
     check(
         &format!("{PLAIN}sessionRequireClientSASLAuth=true"),
@@ -261,17 +260,17 @@ behind a proxy            ---    y---   ---    --     --     -
 #[test]
 fn a_container_whose_admin_port_is_open_to_its_network() {
     let expected = "
-                          client admin  web    /v1    gRPC   peer
-anonymous                 yy-    y---   ---    --     --     -
-invented digest user      yy-    y---   ---    --     --     -
-JAAS user                 yyy    y---   ---    --     --     -
-superDigest               yyy    yyyy   ---    --     --     -
-client certificate        yyy    yyyy   yyy    --     --     -
-superuser's certificate   yyy    yyyy   yyy    --     --     -
-same, servers' authority  ---    y---   ---    --     --     -
-server's certificate      ---    y---   ---    --     --     y
-admin token               yyy    yyyy   ---    --     --     -
-behind a proxy            yy-    y---   ---    --     --     -
+                          client admin  web    /v1    peer
+anonymous                 yy-    y---   ---    --     -
+invented digest user      yy-    y---   ---    --     -
+JAAS user                 yyy    y---   ---    --     -
+superDigest               yyy    yyyy   ---    --     -
+client certificate        yyy    yyyy   yyy    --     -
+superuser's certificate   yyy    yyyy   yyy    --     -
+same, servers' authority  ---    y---   ---    --     -
+server's certificate      ---    y---   ---    --     y
+admin token               yyy    yyyy   ---    --     -
+behind a proxy            yy-    y---   ---    --     -
 ";
     check(
         &format!("{PLAIN}admin.serverAddress=0.0.0.0"),

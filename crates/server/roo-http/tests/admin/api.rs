@@ -4,6 +4,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
+use crate::client::await_log;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use roo_config::auth::SASL;
@@ -340,6 +341,25 @@ fn requests_that_make_no_sense_get_an_explanation() {
 }
 
 #[test]
+fn an_error_does_not_repeat_a_long_request() {
+    let missing = api().get(&format!("/v1/nodes/{}", "a".repeat(10_000)));
+    assert_refused(&missing, 404, "NO_NODE");
+    assert!(missing.body.len() < 2_000);
+}
+
+#[test]
+fn a_request_with_an_impossibly_long_list_is_refused() {
+    let server = api();
+    let multi = |change: Value, count| {
+        let body = json!({ "changes": vec![change; count] }).to_string();
+        server.send("POST", "/v1/multi", "", body.as_bytes())
+    };
+    assert_refused(&multi(json!({}), 100_000), 413, "BAD_ARGUMENTS");
+    let check = json!({"op": "check", "path": "/"});
+    assert_eq!(multi(check, 10_000).status, 200);
+}
+
+#[test]
 fn the_description_names_every_operation() {
     let server = api();
     let description = json_of(&server.get("/v1/openapi.json"));
@@ -511,7 +531,10 @@ impl Socket {
     }
 
     fn send(&mut self, message: &Value) {
-        let text = message.to_string();
+        self.send_text(&message.to_string());
+    }
+
+    fn send_text(&mut self, text: &str) {
         let mut frame = vec![0x81, 0x80 | 126];
         frame.extend(u16::try_from(text.len()).unwrap().to_be_bytes());
         // A mask of zeros changes nothing.
@@ -635,6 +658,7 @@ fn what_streams_keep_takes_limited_memory() {
     let watch = |id: u64| json!({"id": id, "op": "watch", "path": path});
     assert_eq!(socket.call(&watch(1))["result"], json!({}));
     assert_eq!(socket.call(&watch(2))["error"]["code"], "THROTTLED_OP");
+    await_log("raise memoryLimitBytes");
     assert_eq!(server.get(&format!("/v1/watch{path}")).status, 429);
     let login = json!({"login": format!("{}:secret", "a".repeat(7000))});
     assert_eq!(session(login).1, "THROTTLED_OP");
@@ -651,6 +675,37 @@ fn what_streams_keep_takes_limited_memory() {
     await_true("free memory", || {
         socket.call(&watch(6))["result"] == json!({})
     });
+}
+
+#[test]
+fn the_log_names_the_settings_that_limit_streams() {
+    let server = Server::start(|config| config.admin.api_max_watches = 1);
+    let mut socket = Socket::open(&server);
+    socket.call(&json!({}));
+    let watch = |id: u64| json!({"id": id, "op": "watch", "path": "/a"});
+    assert_eq!(socket.call(&watch(1))["result"], json!({}));
+    assert_contains(socket.call(&watch(2)).to_string(), "can have 1 watches");
+    await_log("admin.api.maxWatchesPerSession");
+
+    let server = Server::start(|config| config.admin.api_max_streams = 2);
+    let mut first = stream(server.address, "/v1/watch/a", "");
+    assert_eq!(event(&mut first)["event"], "watching");
+    assert_refused(&server.get("/v1/watch/a"), 503, "THROTTLED_OP");
+    await_log("admin.api.maxStreams");
+}
+
+#[test]
+fn a_watch_does_not_keep_the_memory_of_its_request() {
+    let server = Server::start(|config| config.memory.api_messages = 1 << 20);
+    let mut socket = Socket::open(&server);
+    socket.call(&json!({}));
+    let padding = " ".repeat(60_000);
+    // Together, these requests are larger than the memory for them.
+    for id in 0..20 {
+        let watch = json!({"id": id, "op": "watch", "path": "/a"});
+        socket.send_text(&format!("{watch}{padding}"));
+        assert_eq!(socket.receive(), json!({"id": id, "result": {}}));
+    }
 }
 
 #[test]

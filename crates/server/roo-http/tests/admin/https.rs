@@ -10,7 +10,7 @@ use roo_testkit::http::exchange;
 use roo_testkit::wait::WAIT_TIMEOUT;
 use roo_tls::{ClientAuth, ClientTls, ServerTls};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::client::{Server, connect};
 
@@ -47,6 +47,23 @@ fn one_port_serves_http_and_https() {
     let expected = Some("max-age=86400; includeSubDomains");
     assert_eq!(secured.header("strict-transport-security"), expected);
     assert_eq!(secured.text(), plain.text());
+}
+
+#[test]
+fn a_client_that_prefers_http2_gets_http1() {
+    let pki = Pki::create();
+    let server = Server::start(|config| {
+        config.admin.force_https = true;
+        config.admin.certificates = certificates(&pki, ClientAuth::None);
+    });
+    let (tls, _) = ClientTls::load(pki.client(None)).unwrap();
+    let mut config = ClientConfig::clone(&tls.config());
+    config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+    let name = ServerName::try_from("localhost").unwrap();
+    let connection = ClientConnection::new(Arc::new(config), name).unwrap();
+    let mut stream = StreamOwned::new(connection, connect(server.address));
+    assert_eq!(exchange(&mut stream, "GET", "/livez", "", b"").status, 200);
+    assert_ne!(stream.conn.alpn_protocol(), Some(&b"h2"[..]));
 }
 
 #[test]

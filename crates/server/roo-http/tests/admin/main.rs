@@ -8,7 +8,6 @@ mod commands;
 mod console;
 mod data_commands;
 mod gateway;
-mod grpc;
 mod https;
 mod https_settings;
 mod limits;

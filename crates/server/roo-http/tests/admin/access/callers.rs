@@ -7,10 +7,6 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::Request;
-use hyper::client::conn::http2::handshake;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use roo_config::peer_certificates::PeerCertificates;
 use roo_credentials::admin_token::{AdminToken, LOGIN_COMMAND, TOKEN_FILE};
 use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
@@ -24,8 +20,6 @@ use roo_tls::{ClientTls, StoreSettings, TlsSettings};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsConnector;
 
 use super::Deployment;
 use crate::client::connect;
@@ -62,7 +56,7 @@ impl<'d> Caller<'d> {
     }
 
     /// For each port, whether each operation is allowed.
-    pub(super) fn try_everything(&self) -> [Vec<bool>; 6] {
+    pub(super) fn try_everything(&self) -> [Vec<bool>; 5] {
         let list = Encoder::new().text("client_list").int(0);
         let client = vec![
             self.request(op_code::GET_DATA, &wire::read("/node")),
@@ -92,8 +86,7 @@ impl<'d> Caller<'d> {
             !is_off && is_allowed(&response, 200)
         };
         let api = vec![api("GET"), api("PUT")];
-        let grpc = vec![self.grpc("Get"), self.grpc("Set")];
-        [client, admin, self.console(), api, grpc, vec![self.peer()]]
+        [client, admin, self.console(), api, vec![self.peer()]]
     }
 
     fn login(&self) -> Option<String> {
@@ -240,35 +233,6 @@ impl<'d> Caller<'d> {
         ]
     }
 
-    /// Calls a method with a message whose first field is the path.
-    fn grpc(&self, method: &str) -> bool {
-        let mut request =
-            Request::post(format!("http://localhost/rookeeper.v1.ZooKeeper/{method}"))
-                .header("content-type", "application/grpc");
-        if let Some(login) = self.login() {
-            request = request.header("authorization", login);
-        }
-        if matches!(self.identity, Identity::BehindProxy) {
-            request = request.header("x-forwarded-for", "10.0.0.1");
-        }
-        let request = request
-            .body(Full::from(&b"\0\0\0\0\x07\x0a\x05/node"[..]))
-            .unwrap();
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_all().build().unwrap().block_on(async {
-            let socket = tokio::net::TcpStream::connect(self.server.admin)
-                .await
-                .unwrap();
-            if self.key_store().is_none() {
-                return call(socket, request).await;
-            }
-            let mut config = ClientConfig::clone(&self.tls());
-            config.alpn_protocols = vec![b"h2".into()];
-            let stream = TlsConnector::from(Arc::new(config)).connect(localhost(), socket);
-            call(stream.await.unwrap(), request).await
-        })
-    }
-
     /// Whether the server takes the caller for its observer.
     fn peer(&self) -> bool {
         let member = self.server.config.ensemble.as_ref().unwrap();
@@ -302,17 +266,4 @@ fn is_allowed(response: &Response, status: u16) -> bool {
     let is_expected = [status, 401, 403].contains(&response.status);
     assert!(is_expected, "{} {}", response.status, response.text());
     response.status == status
-}
-
-async fn call<S>(stream: S, request: Request<Full<Bytes>>) -> bool
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (mut sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream))
-        .await
-        .unwrap();
-    tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await.unwrap().into_parts();
-    let body = body.collect().await.unwrap();
-    body.trailers().unwrap_or(&head.headers)["grpc-status"] == "0"
 }
