@@ -20,8 +20,7 @@ use crate::tree::SnapshotCursor;
 
 mod load;
 pub use load::{
-    Builder, Decoder, LoadError, Nodes, SavedNode, Source, SourceError, begin_loading, load,
-    scan_nodes,
+    Builder, Decoder, LoadError, Nodes, Source, SourceError, begin_loading, load, verify,
 };
 
 /// The path that marks the end of the nodes.

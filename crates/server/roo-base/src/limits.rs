@@ -82,9 +82,6 @@ pub const CONSOLE_SESSIONS: usize = 500;
 /// Changes of a node that the console shows at a time.
 pub const CONSOLE_CHANGES: usize = 50;
 
-/// Nodes that the console compares with a snapshot.
-pub const CONSOLE_COMPARED_NODES: usize = 2_000_000;
-
 /// Ephemeral nodes that the console searches for locks.
 pub const CONSOLE_EPHEMERALS: usize = 50_000;
 

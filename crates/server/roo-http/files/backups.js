@@ -1,23 +1,18 @@
-// What is saved, how it differs from the running tree, and how to bring it back.
+// What is saved, and the commands that bring it back.
 
-import { undoDelete } from './change.js';
 import { h } from './dom.js';
 import { t } from './i18n.js';
-import { command, empty, heading, loaded, nodeLink, note, toast, when } from './parts.js';
+import { command, empty, heading, loaded, note, toast, when } from './parts.js';
 import { get, Loaded, post } from './server.js';
 import { ago, bytes, dateTime, duration, now, visible } from './words.js';
 
 const LATE_MS = 60_000;
-const KINDS = { added: t('created since then'), removed: t('missing now'), changed: t('changed since then') };
 
 export function backupsPage(app) {
   const facts = new Loaded(app.render);
-  const deleted = new Loaded(app.render);
-  const differences = new Loaded(app.render);
-  let chosen = null;
-  let path = '/';
+  let query = new URLSearchParams();
   let isSaving = false;
-  const refresh = () => Promise.all([facts.load(() => get('backups')), deleted.load(() => get('undo'))]);
+  const refresh = () => facts.load(() => get('backups'));
 
   async function save() {
     isSaving = true;
@@ -33,32 +28,10 @@ export function backupsPage(app) {
     app.render();
   }
 
-  const compare = () => differences.load(() => get('backups/compare', { name: chosen, path }));
-
-  function choose(name) {
-    chosen = name;
-    differences.clear();
-    app.replaceQuery({ name, path });
-    compare();
-  }
-
-  async function restore() {
-    try {
-      const { restored } = await post('backups/restore', { name: chosen, path, apply: true });
-      toast(t('Restored {count} node|Restored {count} nodes', { count: restored }));
-      compare();
-    } catch (error) {
-      toast(error.message);
-    }
-  }
-
   return {
     title: () => t('Backups'),
     open(route) {
-      chosen = route.query.get('name');
-      path = route.query.get('path') ?? '/';
-      differences.clear();
-      if (chosen) compare();
+      query = route.query;
       return refresh();
     },
     refresh,
@@ -74,6 +47,7 @@ export function backupsPage(app) {
         ),
         loaded(facts, refresh, ({ snapshots, restorable }) => [
           rangeSection(restorable),
+          commandSection(app, location ?? app.me.server.data_dir, query),
           h.div(
             { class: 'section-head' },
             h.h2(t('Snapshots')),
@@ -83,105 +57,25 @@ export function backupsPage(app) {
                 isSaving ? t('Saving…') : t('Take a snapshot'),
               ),
           ),
-          snapshots.length === 0 ? empty(t('No snapshots yet')) : table(snapshots, chosen, choose),
+          snapshots.length === 0 ? empty(t('No snapshots yet')) : table(snapshots),
         ]),
-        comparison(canWrite),
-        deleted.value?.deleted.length > 0 && deletedTable(deleted.value.deleted, canWrite),
       ];
     },
   };
-
-  function comparison(canWrite) {
-    const submit = (event) => {
-      event.preventDefault();
-      const { value } = event.target.elements.since;
-      choose(value ? String(new Date(value).getTime()) : chosen);
-    };
-    return h.section(
-      { key: 'comparison' },
-      h.h2(
-        chosen ? t('What has changed since {moment}?', { moment: h.bdi(sinceWhen(chosen)) }) : t('What has changed?'),
-      ),
-      h.form(
-        { class: 'line', onsubmit: submit },
-        h.label(
-          t('Path'),
-          h.input({
-            value: path,
-            spellcheck: 'false',
-            autocapitalize: 'off',
-            oninput: (event) => {
-              path = event.target.value;
-            },
-          }),
-        ),
-        h.label(t('Since'), h.input({ name: 'since', type: 'datetime-local', step: 1, required: !chosen })),
-        h.button({ type: 'submit' }, t('Compare')),
-      ),
-      chosen &&
-        loaded(differences, compare, ({ differences: all, cut }) =>
-          all.length === 0
-            ? empty(t('Nothing has changed'))
-            : [
-                h.ul(
-                  { class: 'differences' },
-                  all.map((one) =>
-                    h.li(
-                      { key: one.path, class: one.kind },
-                      nodeLink(one.path),
-                      h.span({ class: 'muted' }, KINDS[one.kind]),
-                    ),
-                  ),
-                ),
-                cut && h.p({ class: 'muted' }, t('There are more differences. Compare a smaller subtree to see them.')),
-                canWrite &&
-                  h.div(
-                    h.button(
-                      { type: 'button', onclick: () => app.whileWriting(restore) },
-                      t('Restore the missing nodes in {path}', { path }),
-                    ),
-                    h.p({ class: 'muted' }, t('Nodes that have changed since then stay as they are.')),
-                  ),
-              ],
-        ),
-    );
-  }
-
-  function deletedTable(all, canWrite) {
-    return h.section(
-      { key: 'deleted' },
-      h.h2(t('Deleted in the console')),
-      h.ul(
-        { class: 'differences' },
-        all.map((one) =>
-          h.li(
-            { key: `${one.server} ${one.id}` },
-            nodeLink(one.path),
-            h.span(
-              { class: 'muted' },
-              t('{count} node|{count} nodes', { count: one.nodes }),
-              ' · ',
-              when(one.at),
-              one.by && [' · ', h.bdi(visible(one.by))],
-              ' · ',
-              t('kept until {time}', { time: dateTime(one.until_at) }),
-            ),
-            canWrite &&
-              h.button(
-                { type: 'button', onclick: () => app.whileWriting(() => undoDelete(one, one.path, app)) },
-                t('Undo'),
-              ),
-          ),
-        ),
-      ),
-    );
-  }
 }
 
-/** A snapshot’s name, or a moment: a time in ms, or a change. */
-function sinceWhen(name) {
-  if (/^\d+$/.test(name)) return dateTime(Number(name));
-  return name.startsWith('0x') ? t('transaction {zxid}', { zxid: name }) : visible(name);
+/** A deleted node’s page links here, with the deletion as `before` and the parent as `path`. */
+function commandSection(app, backup, query) {
+  const path = query.get('path')?.startsWith('/') ? query.get('path') : '/';
+  const moment = /^0x[\da-f]+$/.test(query.get('before')) ? ['--before', query.get('before')] : ['--at', '10m ago'];
+  return h.section(
+    { class: 'restore' },
+    h.h2(t('Compare and restore')),
+    h.p(t('To see what has changed since a point in time, run this on the server’s machine:')),
+    command(app.address(), 'backup', 'diff', backup, '--path', path, ...moment),
+    h.p(t('This lists the changes that would restore the nodes, and says how to apply them:')),
+    command(app.address(), 'restore', backup, path, ...moment, '--dry-run'),
+  );
 }
 
 function sentence(value) {
@@ -231,31 +125,22 @@ function rangeSection(restorable) {
   );
 }
 
-function table(snapshots, chosen, choose) {
-  const checks = { true: t('Verified'), false: t('Damaged'), null: t('Not checked') };
+function table(snapshots) {
   return h.div(
     { class: 'scroll' },
     h.table(
       h.thead(
-        h.tr(
-          h.th(t('Snapshot')),
-          h.th({ class: 'number' }, t('Taken')),
-          h.th({ class: 'number' }, t('Size')),
-          h.th(t('State')),
-          h.th(h.span({ class: 'unseen' }, t('Actions'))),
-        ),
+        h.tr(h.th(t('Snapshot')), h.th({ class: 'number' }, t('Taken')), h.th({ class: 'number' }, t('Size'))),
       ),
       h.tbody(
         snapshots.map((one) =>
           h.tr(
-            { key: one.name, class: one.name === chosen ? 'chosen' : '' },
+            { key: one.name },
             h.th({ scope: 'row' }, h.div(h.bdi(visible(one.name)), h.small(one.zxid))),
             h.td({ 'data-label': t('Taken'), class: 'number' }, when(one.at)),
-            h.td({ 'data-label': t('Size'), class: 'number' }, bytes(one.bytes)),
-            h.td({ 'data-label': t('State'), class: one.verified === false ? 'bad' : '' }, checks[one.verified]),
             h.td(
-              { class: 'number' },
-              h.button({ type: 'button', class: 'quiet', onclick: () => choose(one.name) }, t('Compare with now')),
+              { 'data-label': t('Size'), class: 'number' },
+              one.is_incomplete ? h.span({ class: 'bad' }, t('Incomplete')) : bytes(one.bytes),
             ),
           ),
         ),

@@ -176,7 +176,7 @@ export function openCreate(parent) {
   });
 }
 
-export function openDelete(app, path) {
+export function openDelete(path) {
   const name = lastName(path);
   let typed = '';
   let subtree = null;
@@ -191,12 +191,10 @@ export function openDelete(app, path) {
     const isAlone = subtree?.nodes === 1;
     const remove = () =>
       sending.send(async () => {
-        const { undo } = await post('tree/delete', { path, name: isAlone ? name : typed, nodes: subtree.nodes });
+        await post('tree/delete', { path, name: isAlone ? name : typed, nodes: subtree.nodes });
         close();
         location.hash = treeLink(parentOf(path));
-        toast(t('Deleted {count} node|Deleted {count} nodes', { count: subtree.nodes }), t('Undo'), () =>
-          undoDelete({ id: undo }, path, app),
-        );
+        toast(t('Deleted {count} node|Deleted {count} nodes', { count: subtree.nodes }));
       });
     return frame(
       isAlone ? t('Delete this node') : t('Delete this node and everything below it'),
@@ -233,13 +231,15 @@ function subtreeFacts({ nodes, bytes: size, ephemerals, examples }) {
     h.p(
       t('{count} node, {size}.|{count} nodes, {size}.', { count: nodes, size: bytes(size) }),
       ' ',
-      t('You can undo this for seven days.'),
+      t(
+        'As long as the server’s latest logs contain the deletion, you can undo it on the node’s page. For more than 64 MiB, you need roo restore.',
+      ),
     ),
     ephemerals > 0 &&
       note('warning', [
         t('{count} node is ephemeral.|{count} nodes are ephemeral.', { count: ephemerals }),
         ' ',
-        t('Running clients may lose a lock or their registration, and Undo doesn’t restore these.'),
+        t('Running clients may lose a lock or their registration, and these nodes can’t be restored.'),
       ]),
     nodes > 1 &&
       h.ul(
@@ -249,12 +249,6 @@ function subtreeFacts({ nodes, bytes: size, ephemerals, examples }) {
       ),
   ];
 }
-
-/** Brings back what was deleted. */
-export const undoDelete = ({ id, server }, path, app) => bringBack('undo', { id, server }, path, app);
-
-/** Restores the node that a change has deleted, with the descendants that were deleted along with it. */
-export const undelete = (zxid, path, app) => bringBack('tree/undelete', { zxid, path }, path, app);
 
 /** A toast is gone too soon for the news that something is still missing. */
 function reportRestored({ restored, skipped, earlier }, path) {
@@ -275,21 +269,18 @@ function reportRestored({ restored, skipped, earlier }, path) {
         note('warning', [
           t('Not restored, because they were deleted separately in the hour before: {count}.', { count: earlier }),
           ' ',
-          t('To get them back, choose an earlier moment under Backups.'),
+          t('To get them back, use the commands under Backups.'),
         ]),
       h.footer(h.button({ type: 'submit', class: 'primary' }, t('Close'))),
     ),
   );
 }
 
-export const changeBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
-
-async function bringBack(call, wish, path, app) {
+/** Restores the node that a change has deleted, with the descendants that were deleted along with it. */
+export async function undelete(zxid, path, app) {
   const from = location.hash;
   try {
-    const counts = await post(call, wish);
-    if (counts) reportRestored(counts, path);
-    else toast(t('Restored'));
+    reportRestored(await post('tree/undelete', { zxid, path }), path);
     // Somebody may have gone on to another page meanwhile.
     if (location.hash === from) location.hash = treeLink(path);
     app.refresh();

@@ -1,7 +1,7 @@
 // One node: its data, who changed it, and everything else that is known about it.
 
 import { aclList, openAcl } from './acl.js';
-import { changeBefore, openCreate, openDelete, openEdit, undelete } from './change.js';
+import { openCreate, openDelete, openEdit, undelete } from './change.js';
 import { asText, dataView, fromBase64, isGzip, unpack, viewsOf } from './data.js';
 import { h } from './dom.js';
 import { nodeHistory } from './history.js';
@@ -102,7 +102,7 @@ export function nodePage(app, { reload, slow }) {
           { class: 'muted' },
           `${dateTime(last.at)} · `,
           h.a(
-            { href: `#/backups?${new URLSearchParams({ name: changeBefore(last.zxid), path: parentOf(facts.at) })}` },
+            { href: `#/backups?${new URLSearchParams({ before: last.zxid, path: parentOf(facts.at) })}` },
             t('What else has changed since?'),
           ),
         ),
@@ -157,7 +157,7 @@ export function nodePage(app, { reload, slow }) {
           title: isText ? undefined : t('Only text can be edited here'),
         }),
         button(t('New child'), () => openCreate(facts.at)),
-        facts.at !== '/' && button(t('Delete'), () => openDelete(app, facts.at), { class: 'danger' }),
+        facts.at !== '/' && button(t('Delete'), () => openDelete(facts.at), { class: 'danger' }),
       ],
     );
   }

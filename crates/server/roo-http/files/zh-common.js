@@ -119,7 +119,5 @@ export default {
   Size: '大小',
   Nodes: '节点数',
   Leader: 'Leader',
-  Undo: '撤销',
-  Restored: '已恢复',
   'Saving…': '正在保存…',
 };

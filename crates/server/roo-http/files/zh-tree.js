@@ -51,10 +51,11 @@ export default {
   'To confirm, type {name}': '请输入 {name} 以确认',
   Delete: '删除',
   '{count} node, {size}.|{count} nodes, {size}.': '{count} 个节点，共 {size}。',
-  'You can undo this for seven days.': '七天内可以撤销。',
+  'As long as the server’s latest logs contain the deletion, you can undo it on the node’s page. For more than 64 MiB, you need roo restore.':
+    '只要服务器最近的日志中还保留着这次删除，就可以在该节点的页面上撤销。超过 64 MiB 时需要使用 roo restore。',
   '{count} node is ephemeral.|{count} nodes are ephemeral.': '其中有 {count} 个临时节点。',
-  'Running clients may lose a lock or their registration, and Undo doesn’t restore these.':
-    '运行中的客户端可能会失去锁或注册信息，撤销也无法恢复这些节点。',
+  'Running clients may lose a lock or their registration, and these nodes can’t be restored.':
+    '运行中的客户端可能会失去锁或注册信息，而且这些节点无法恢复。',
   '{count} more': '还有 {count} 个',
   Text: '文本',
   Hex: '十六进制',
@@ -115,7 +116,7 @@ export default {
     '有 {count} 个节点未恢复：它们是临时节点，或你没有读取权限。',
   'Not restored, because they were deleted separately in the hour before: {count}.':
     '有 {count} 个节点未恢复：它们是在此前一小时内单独删除的。',
-  'To get them back, choose an earlier moment under Backups.': '要找回它们，请在“备份”页选择更早的时间点。',
+  'To get them back, use the commands under Backups.': '要找回它们，请使用“备份”页上的命令。',
   'This node doesn’t exist': '此节点不存在',
   'The server’s latest logs don’t mention it.': '服务器最近的日志中没有它的记录。',
   'Show as': '显示格式',

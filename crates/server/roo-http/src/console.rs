@@ -15,11 +15,10 @@
 //! - `history`, `writes`: past changes of a node, and past changes by a session
 //! - `hot_spots`: the busiest subtrees and clients
 //! - `locks`, `systems`: lock holders, and the members of systems such as Kafka
-//! - `backups`, `point_in_time`, `restorable`: list backups, and compare the tree with them
+//! - `backups`, `restorable`: the snapshots, the backup's status, and the restorable time ranges
 //!
 //! Actions:
-//! - `changes`: create, update, delete and restore nodes
-//! - `trash`: keeps copies of the nodes deleted in the console, for undo
+//! - `changes`: create, update and delete nodes
 //! - `undelete`: restores nodes that any client has deleted, from the transaction logs
 
 pub(crate) mod backups;
@@ -39,13 +38,11 @@ mod order;
 pub(crate) mod overview;
 pub(crate) mod peer_client;
 pub(crate) mod peer_query;
-pub(crate) mod point_in_time;
 pub(crate) mod recorder;
 mod restorable;
 pub(crate) mod samples;
 pub(crate) mod search;
 mod systems;
-pub(crate) mod trash;
 pub(crate) mod tree;
 mod undelete;
 mod visibility;
@@ -53,7 +50,6 @@ pub(crate) mod writes;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use roo_config::ServerConfig;
 use roo_gateway::Gateway;
 use roo_server::access::Refusal;
@@ -63,7 +59,6 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use serde::Serialize;
 
-use self::backups::SnapshotChecks;
 use self::clients::RequestRates;
 use self::load::LoadRecorder;
 use self::locks::AcquisitionCache;
@@ -88,12 +83,9 @@ pub(crate) struct Console {
     load: LoadRecorder,
     lock_acquisitions: AcquisitionCache,
     peer_responses: PeerResponseCache,
-    snapshot_checks: SnapshotChecks,
     restorable_ranges: RestorableCache,
-    /// Held while a copy of deleted nodes is written.
-    trash_lock: Mutex<()>,
     /// Held while an earlier state of the tree is in memory, so that only one is loaded at a time.
-    restore_source_lock: Arc<tokio::sync::Mutex<()>>,
+    replay_lock: tokio::sync::Mutex<()>,
 }
 
 impl Console {
@@ -112,10 +104,8 @@ impl Console {
             load: LoadRecorder::default(),
             lock_acquisitions: AcquisitionCache::default(),
             peer_responses: PeerResponseCache::default(),
-            snapshot_checks: SnapshotChecks::default(),
             restorable_ranges: RestorableCache::default(),
-            trash_lock: Mutex::default(),
-            restore_source_lock: Arc::default(),
+            replay_lock: tokio::sync::Mutex::default(),
         });
         console.record();
         console.record_load();
@@ -134,14 +124,8 @@ pub(crate) enum ConsoleError {
     NoPermission,
     #[error("The server can't read its data directory: see its log.")]
     DataDirUnreadable,
-    #[error("There is no such snapshot. It may have been purged.")]
-    NoSnapshot,
-    #[error("This snapshot is corrupt: see the server's log.")]
-    CorruptSnapshot,
     #[error("There is no such session. It may have ended already.")]
     NoSession,
-    #[error("This was restored already, or it's older than seven days.")]
-    NotInTrash,
     #[error("Permission denied: log in as a user who can change this node.")]
     MayNotChange,
     #[error("Permission denied: {0}. The console never acts as the superuser, but roo can.")]

@@ -1,10 +1,10 @@
 //! Finds the nodes that a recursive delete has removed. Clients delete a subtree from the bottom up, in
 //! many transactions, so it's already empty right before its top node is deleted.
 
+use roo_proto::acl::Acl;
 use roo_proto::ids::Zxid;
 use roo_proto::path::is_under;
 use roo_proto::txn::TxnHeader;
-use roo_state::snapshot::SavedNode;
 use roo_store::error::StoreError;
 
 use crate::changes::{NodeWrite, Operation, for_each_write};
@@ -36,6 +36,16 @@ pub struct RecursiveDelete<'p> {
     recent_deletions: usize,
     /// How many of the `recent_deletions` came before `first`.
     earlier_deletions: usize,
+}
+
+/// A node as it was right before its deletion.
+#[derive(Clone, Copy, Debug)]
+pub struct DeletedNode<'a> {
+    pub path: &'a str,
+    pub data: Option<&'a [u8]>,
+    pub acl: &'a [Acl],
+    /// A session id, the encoding of a container or TTL node, or 0.
+    pub owner: i64,
 }
 
 const fn is_deletion(write: &NodeWrite<'_>) -> bool {
@@ -108,7 +118,7 @@ impl<'p> RecursiveDelete<'p> {
         &self,
         history: &History,
         replay: &mut Replay,
-        visit: &mut dyn FnMut(&SavedNode<'_>),
+        visit: &mut dyn FnMut(&DeletedNode<'_>),
     ) -> Result<(), StoreError> {
         history.replay(replay, self.last.zxid, |step| {
             let Step::Before(state, _, txn) = step else {
@@ -120,10 +130,10 @@ impl<'p> RecursiveDelete<'p> {
                     && is_under(write.path, self.top)
                     && let Some(id) = tree.find(write.path)
                 {
-                    visit(&SavedNode {
+                    visit(&DeletedNode {
                         path: write.path,
                         data: tree.data(id),
-                        acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
+                        acl: tree.acls.list(tree.acl_id(id)),
                         owner: tree.owner(id),
                     });
                 }

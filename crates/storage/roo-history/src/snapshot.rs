@@ -7,7 +7,7 @@ use std::thread;
 use roo_proto::ids::Zxid;
 use roo_proto::txn::DIGEST_VERSION;
 use roo_state::rules::Rules;
-use roo_state::snapshot::{self, LoadError, Nodes, SavedNode, Source, SourceError};
+use roo_state::snapshot::{self, LoadError, Nodes, Source, SourceError};
 use roo_state::state::State;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
@@ -129,29 +129,14 @@ impl LoadedSnapshot {
     }
 }
 
-/// Calls `visit` for each node of a snapshot file until it returns false. Returns whether the whole
-/// file was read, and so verified.
+/// Checks a whole snapshot file, without loading its nodes.
 ///
 /// # Errors
 /// When the file is damaged.
-pub fn examine_snapshot(
-    disk: &dyn Disk,
-    file: &SnapshotFile,
-    visit: &mut dyn FnMut(&SavedNode<'_>) -> bool,
-) -> Result<bool, StoreError> {
+pub fn verify_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError> {
     let mut reader = SnapshotReader::open(disk, file)?;
-    let mut should_continue = true;
-    let mut visit = |node: &SavedNode<'_>| {
-        should_continue = visit(node);
-        should_continue
-    };
-    read_with(&mut reader, |stream| {
-        snapshot::scan_nodes(stream, &mut visit)
-    })?;
-    if should_continue {
-        reader.finish()?;
-    }
-    Ok(should_continue)
+    read_with(&mut reader, |stream| snapshot::verify(stream))?;
+    reader.finish().map(drop)
 }
 
 /// Reads a snapshot file to its end.

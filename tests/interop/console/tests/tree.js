@@ -201,14 +201,17 @@ export default {
     assert(await button(dialog, 'Delete').isDisabled());
     await dialog.getByRole('textbox').fill('shop');
     await button(dialog, 'Delete').click();
-    // Whoever goes on meanwhile stays there.
-    const undo = '**/api/undo';
+    await page.locator('.deleted').getByRole('link', { name: 'shop', exact: true }).click();
+    // A user who goes to another page meanwhile stays there.
+    const undo = '**/api/tree/undelete';
     await page.route(undo, async (route) => {
       await page.evaluate(() => (location.hash = '#/tree/many'));
       await route.continue();
     });
-    await button(page, 'Undo').click();
-    await page.locator('#toast').getByText('Restored').waitFor();
+    await button(page.locator('.answer'), 'Restore').click();
+    // The test's setup has deleted /shop/hours.
+    await dialog.getByText('deleted separately in the hour before').waitFor();
+    await dialog.locator('footer').getByRole('button', { name: 'Close' }).click();
     assert.equal(await page.evaluate(() => location.hash), '#/tree/many');
     await page.unroute(undo);
     await open('#/tree/shop');
@@ -217,8 +220,10 @@ export default {
     await open('#/tree/shop/live');
     await button(page, 'Delete').click();
     await button(page.locator('dialog'), 'Delete').click();
-    await button(page, 'Undo').click();
-    await page.locator('h1 [aria-current]', { hasText: 'live' }).waitFor();
+    // The list also has its earlier deletion, together with /shop.
+    await page.locator('.deleted').getByRole('link', { name: 'live', exact: true }).first().click();
+    await button(page.locator('.answer'), 'Restore').click();
+    await page.locator('.answer').waitFor({ state: 'detached' });
     await page.locator('.outline [aria-posinset="2"]', { hasText: 'live' }).waitFor();
     await page.locator('.deleted', { hasText: 'live' }).waitFor({ state: 'detached' });
   },
@@ -230,9 +235,13 @@ export default {
     await button(page, 'Delete').click();
     await button(page.locator('dialog'), 'Delete').click();
     await page.locator('.deleted', { hasText: 'prices' }).waitFor();
-    await open('#/backups', other);
+    await open('#/tree/shop/prices', other);
+    await page.getByRole('link', { name: 'What else has changed since?' }).click();
+    await page.locator('.restore code[title*=" --path /shop --before 0x"]').waitFor();
+    await page.goBack();
     await allowChanges(page);
-    await page.getByRole('listitem').filter({ hasText: '/shop/prices' }).getByRole('button', { name: 'Undo' }).click();
+    await button(page.locator('.answer'), 'Restore').click();
+    await page.locator('.answer').waitFor({ state: 'detached' });
     await page.locator('.data', { hasText: 'tea' }).waitFor();
     // A client has deleted this one.
     ask('delete /shop/live');

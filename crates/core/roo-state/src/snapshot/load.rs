@@ -526,26 +526,11 @@ pub fn load(source: &mut dyn Source, rules: Rules, hash_seed: u64) -> Result<Sta
     Ok(builder.finish())
 }
 
-/// A node in a snapshot. The root has an empty path.
-#[derive(Clone, Copy, Debug)]
-pub struct SavedNode<'a> {
-    pub path: &'a str,
-    pub data: Option<&'a [u8]>,
-    /// The node's ACL; `None` if the snapshot lacks it, because it was added while Apache ZooKeeper
-    /// was writing the file.
-    pub acl: Option<&'a Arc<[Acl]>>,
-    /// The stat's `ephemeral_owner`: a session id, the encoding of a container or TTL node, or 0.
-    pub owner: i64,
-}
-
-/// Passes the nodes of a snapshot to `each` until that returns false, without loading them.
+/// Decodes the body of a snapshot file, without loading its nodes.
 ///
 /// # Errors
 /// See [`LoadError`].
-pub fn scan_nodes(
-    source: &mut dyn Source,
-    each: &mut dyn FnMut(&SavedNode<'_>) -> bool,
-) -> Result<(), LoadError> {
+pub fn verify(source: &mut dyn Source) -> Result<(), LoadError> {
     let mut input = Input {
         source,
         offset: 0,
@@ -554,29 +539,13 @@ pub fn scan_nodes(
     for _ in 0..input.count()? {
         input.decode(12, |_| Ok(()))?;
     }
-    let mut acls: HashMap<i64, Arc<[Acl]>> = HashMap::new();
-    acls.insert(OPEN_KEY, [Acl::open()].into());
-    each_acl(&mut input, |key, list| {
-        acls.insert(key, list);
-    })?;
+    each_acl(&mut input, |_, _| {})?;
     let rules = Rules {
         digest: false,
         ..Rules::default()
     };
     let mut decoder = Decoder::new(input, PathHasher::new(0), rules);
     let mut nodes = Nodes::default();
-    while decoder.next(&mut nodes)? {
-        for (decoded, new) in nodes.iter() {
-            let node = SavedNode {
-                path: new.path,
-                data: new.data,
-                acl: acls.get(&decoded.acl),
-                owner: new.stat.ephemeral_owner,
-            };
-            if !each(&node) {
-                return Ok(());
-            }
-        }
-    }
+    while decoder.next(&mut nodes)? {}
     Ok(())
 }

@@ -170,21 +170,10 @@ fn slices_stay_small_if_a_session_ends_below_a_long_name() {
 }
 
 #[test]
-fn nodes_can_be_examined_without_loading_them() {
+fn a_snapshot_can_be_verified_without_loading_it() {
     let file: &[u8] = include_bytes!("../../testdata/plain.snapshot.52");
-    let state = loaded(&file[16..]);
-    let mut count = 0;
-    let mut check = |node: &SavedNode<'_>| {
-        let id = state.tree.find(node.path).unwrap();
-        let acl = state.tree.acls.list(state.tree.acl_id(id));
-        assert_eq!(node.data, state.tree.data(id), "{}", node.path);
-        assert_eq!(node.acl.unwrap()[..], acl[..], "{}", node.path);
-        assert_eq!(node.owner, state.tree.owner(id));
-        count += 1;
-        true
-    };
-    scan_nodes(&mut &file[16..], &mut check).unwrap();
-    assert_eq!(count, state.tree.node_count());
+    verify(&mut &file[16..]).unwrap();
+    assert!(verify(&mut &file[16..file.len() / 2]).is_err());
 }
 
 #[test]

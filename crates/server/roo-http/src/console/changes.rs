@@ -1,39 +1,25 @@
-//! The console's write actions: create, update, delete and restore nodes, and end sessions.
+//! The console's write actions: create, update and delete nodes, and end sessions.
 //!
 //! Nodes are changed through a client session with the user's identities, so ACLs, quotas and the
 //! audit log apply as they do to any other client.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-
 use bytes::Bytes;
 use roo_client::subtree::{self, Atomicity, Change};
 use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision, Version};
-use roo_proto::acl::{Acl, Id, PERM_ADMIN, PERM_READ};
-use roo_proto::ids::{ServerId, SessionId};
+use roo_proto::acl::{Acl, PERM_ADMIN, PERM_READ};
+use roo_proto::ids::SessionId;
 use roo_server::access::Principal;
 use roo_server::admin::command::{AuthorizeError, Command, SESSION_KILL, SNAPSHOT_BEGIN};
-use roo_server::shared::local::Origin;
-use roo_server::storage::load_settings;
 use roo_state::access::permits;
-use roo_state::snapshot::SavedNode;
 use roo_telemetry::audit::line::Outcome;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
 
-use super::peer_query::PeerQuery;
-use super::point_in_time::RestoreSource;
-use super::trash::{Label, Nodes, acl_size, entry_size, parent, restorable_entry};
-use super::tree::{Stat, find};
+use super::tree::{Stat, find, parent};
 use super::{Console, ConsoleError};
 use crate::gateway;
 
 /// The maximum number of descendants of a node that the console deletes recursively.
 const MAX_DELETED_NODES: usize = 10_000;
-
-/// The maximum bytes of data and ACLs in one restore. It also limits the bytes of ACLs in the undo
-/// copy of a deleted subtree.
-pub(super) const MAX_RESTORED_BYTES: usize = 64 * 1024 * 1024;
 
 /// The path and stat of a node after it was created or updated.
 #[derive(Clone, Debug, Serialize)]
@@ -49,25 +35,6 @@ pub(crate) enum Mode {
     Persistent,
     /// The server adds a number to the name.
     Sequential,
-}
-
-/// A user's request to undo a deletion, forwarded to the server that has the copy in its trash.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct UndoRequest {
-    /// The id of the trash entry.
-    id: i64,
-    address: SocketAddr,
-    is_secure: bool,
-    /// The user's identities, as `(scheme, id)`.
-    ids: Vec<(String, String)>,
-}
-
-/// A deletion that can be undone.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Undo {
-    /// The id of the trash entry.
-    #[serde(with = "roo_status::hexadecimal")]
-    pub undo: i64,
 }
 
 impl From<roo_client::Error> for ConsoleError {
@@ -103,7 +70,7 @@ impl From<roo_client::Error> for ConsoleError {
 }
 
 impl Console {
-    async fn session(&self, principal: &Principal) -> Result<Client, ConsoleError> {
+    pub(super) async fn session(&self, principal: &Principal) -> Result<Client, ConsoleError> {
         Ok(self.gateway.client(&gateway::caller(principal)).await?)
     }
 
@@ -195,9 +162,8 @@ impl Console {
         is_safe.then_some(()).ok_or(ConsoleError::LockOut)
     }
 
-    /// Deletes a subtree atomically, after saving a copy in the trash. `nodes` is the number of
-    /// nodes that the user confirmed; nothing is deleted if the subtree has a different size by
-    /// now.
+    /// Deletes a subtree atomically. `nodes` is the number of nodes that the user confirmed;
+    /// nothing is deleted if the subtree has a different size by now.
     ///
     /// # Errors
     /// If the user lacks permission, or the subtree has changed or is too large.
@@ -206,46 +172,26 @@ impl Console {
         principal: &Principal,
         path: &str,
         nodes: usize,
-    ) -> Result<Undo, ConsoleError> {
-        let (copies, deletions) = self.plan_deletion(principal, path)?;
+    ) -> Result<(), ConsoleError> {
+        let deletions = self.plan_deletion(principal, path)?;
         if deletions.len() != nodes {
             return Err(ConsoleError::ConcurrentChange);
         }
-        let label = Label {
-            path: path.to_owned(),
-            nodes,
-            at: self.shared.clock.wall().0,
-            by: super::clients::user(&principal.ids)
-                .or_else(|| Some(principal.address.to_string())),
-        };
-        let undo = self.write_trash(label, copies).map_err(|error| {
-            tracing::error!(%error, "cannot keep a copy of deleted nodes");
-            ConsoleError::Failed(
-                "Nothing was deleted: the server can't keep a copy on its disk.".into(),
-            )
-        })?;
         let client = self.session(principal).await?;
         let written = subtree::write(&client, &deletions, Atomicity::Single, |_| {}).await;
-        if let Err(error) = written.map_err(roo_client::Error::from) {
-            // After a lost connection or a timeout, the nodes may have been deleted: keep the copy.
-            if *error.kind() != ErrorKind::ConnectionLoss && *error.kind() != ErrorKind::TimedOut {
-                self.remove_trash(undo);
-            }
-            return Err(match error.kind() {
-                ErrorKind::TooLarge { .. } => too_many_nodes(),
-                _ => error.into(),
-            });
-        }
-        Ok(Undo { undo })
+        written.map_err(|partial| match partial.error.kind() {
+            ErrorKind::TooLarge { .. } => too_many_nodes(),
+            _ => partial.error.into(),
+        })
     }
 
-    /// Returns a copy of the subtree at `path`, and the operations that delete the subtree.
-    /// Ephemeral nodes aren't copied, because they can't be recreated for their original sessions.
+    /// Returns the operations that delete the subtree at `path`. The user must be able to read all
+    /// of it, because an undo only restores such nodes.
     fn plan_deletion(
         &self,
         principal: &Principal,
         path: &str,
-    ) -> Result<(Nodes, Vec<(String, Change)>), ConsoleError> {
+    ) -> Result<Vec<(String, Change)>, ConsoleError> {
         let state = self.shared.state.read();
         let tree = &state.tree;
         let root = find(&state, principal, path)?;
@@ -257,11 +203,9 @@ impl Console {
         if tree.descendant_totals(root).0 > MAX_DELETED_NODES {
             return Err(too_many_nodes());
         }
-        let rules = load_settings(&self.config).rules;
-        let (mut copies, mut deletions) = (Vec::new(), Vec::new());
+        let mut deletions = Vec::new();
         // All paths must fit into one request, so stop as soon as they exceed its maximum size.
         let mut path_budget = self.config.jute_max_buffer;
-        let mut acl_budget = MAX_RESTORED_BYTES;
         for id in std::iter::once(root).chain(tree.descendant_ids(root)) {
             let path = tree.path_of(id);
             path_budget = path_budget
@@ -270,181 +214,12 @@ impl Console {
             if !principal.may_read(&state, id) {
                 return Err(ConsoleError::NoPermission);
             }
-            let node = SavedNode {
-                path: &path,
-                data: tree.data(id),
-                acl: Some(&tree.acls.list(tree.acl_id(id)).into()),
-                owner: tree.owner(id),
-            };
-            let rest = acl_budget.checked_sub(acl_size(&node));
-            acl_budget = rest.ok_or_else(too_many_nodes)?;
-            copies.extend(restorable_entry(&node, &rules));
             let version = Version::Exactly(tree.stat(id).version);
             deletions.push((path, Change::Delete { version }));
         }
         // Children before their parents.
         deletions.reverse();
-        Ok((copies, deletions))
-    }
-
-    /// Undoes the deletion with the trash id `id`. `server` is the server that has the copy, or
-    /// `None` for this one.
-    ///
-    /// # Errors
-    /// If the copy is no longer in the trash, or the user may not create the nodes.
-    pub(crate) async fn undo_on_server(
-        &self,
-        server: Option<i64>,
-        principal: &Principal,
-        id: i64,
-    ) -> Result<(), ConsoleError> {
-        let Some(server) = server else {
-            return self.undo(principal, id).await;
-        };
-        let ids = principal.ids.iter();
-        let request = UndoRequest {
-            id,
-            address: principal.address,
-            is_secure: principal.is_secure,
-            ids: ids.map(|id| (id.scheme.clone(), id.id.clone())).collect(),
-        };
-        let query = PeerQuery::Undo(request);
-        let response: Option<Result<(), String>> = self.query_peer(ServerId(server), &query).await;
-        let no_response = || {
-            Err(format!(
-                "Server {server} didn't respond. Check in a moment whether the nodes were restored."
-            ))
-        };
-        response
-            .unwrap_or_else(no_response)
-            .map_err(ConsoleError::Failed)
-    }
-
-    /// Handles an undo request that another server has forwarded on behalf of its user.
-    pub(super) fn handle_forwarded_undo(&self, request: UndoRequest) -> Result<(), String> {
-        let ids = request.ids.into_iter();
-        let principal = super::commands::principal_of(Origin {
-            address: request.address,
-            is_secure: request.is_secure,
-            ids: ids.map(|(scheme, id)| Id { scheme, id }).collect(),
-        });
-        let undone = Handle::current().block_on(self.undo(&principal, request.id));
-        undone.map_err(|error| error.to_string())
-    }
-
-    /// Restores the entry `id` from this server's trash, and then removes the entry.
-    async fn undo(&self, principal: &Principal, id: i64) -> Result<(), ConsoleError> {
-        let (path, nodes) = self.read_trash(id).ok_or(ConsoleError::NotInTrash)?;
-        if self.shared.state.read().tree.find(&path).is_some() {
-            return Err(ConsoleError::Exists);
-        }
-        self.restore(principal, nodes).await?;
-        self.remove_trash(id);
-        Ok(())
-    }
-
-    /// Recreates those of `nodes` that don't exist, and returns how many were created.
-    pub(super) async fn restore(
-        &self,
-        principal: &Principal,
-        nodes: Nodes,
-    ) -> Result<usize, ConsoleError> {
-        let client = self.session(principal).await?;
-        let creations = nodes.into_iter().filter_map(|(path, mut entry)| {
-            let is_missing = self.shared.state.read().tree.find(&path).is_none();
-            entry.acl = acl_or_open(entry.acl);
-            Some((path, entry.into_create().filter(|_| is_missing)?))
-        });
-        let creations: Vec<_> = creations.collect();
-        let written =
-            subtree::write(&client, &creations, Atomicity::split(usize::MAX), |_| {}).await;
-        let total = creations.len();
-        match written {
-            Ok(()) => {
-                let advances = self.plan_sequences(&creations);
-                let written =
-                    subtree::write(&client, &advances, Atomicity::split(usize::MAX), |_| {}).await;
-                written.map(|()| total).map_err(|it| ConsoleError::Failed(format!("The nodes were restored, but new sequential nodes may collide with them: {}.", it.error.reason())))
-            }
-            Err(partial) if partial.done == 0 => Err(partial.error.into()),
-            Err(partial) => Err(ConsoleError::Failed(format!(
-                "Only {} of {total} nodes were restored: {}.",
-                partial.done,
-                partial.error.reason()
-            ))),
-        }
-    }
-
-    /// Raises the counters of parents, so that new sequential nodes come after the restored ones.
-    fn plan_sequences(&self, restored: &[(String, Change)]) -> Vec<(String, Change)> {
-        const DIGITS: usize = 10;
-        // Each step is a create and a delete. Larger numbers are mostly timestamps.
-        let mut steps_left: u32 = 1_000_000;
-        let mut highest = BTreeMap::new();
-        for (path, _) in restored {
-            let digits = path.get(path.len().saturating_sub(DIGITS)..);
-            if let Some(number) = digits
-                .and_then(|it| it.parse::<u32>().ok())
-                .filter(|it| *it < steps_left)
-            {
-                let entry = highest.entry(parent(path)).or_default();
-                *entry = number.max(*entry);
-            }
-        }
-        let advances = highest.into_iter().filter_map(|(path, number)| {
-            let state = self.shared.state.read();
-            let next =
-                roo_client::internals::next_sequence(&state.tree.stat(state.tree.find(path)?));
-            let count = u32::try_from(i64::from(number) - next).ok()? + 1;
-            steps_left = steps_left.checked_sub(count)?;
-            let child = roo_client::internals::COUNTER_CHILD.to_owned();
-            Some((path.to_owned(), Change::AdvanceSequence { child, count }))
-        });
-        advances.collect()
-    }
-
-    pub(super) fn require_parent(&self, path: &str) -> Result<(), ConsoleError> {
-        if self.shared.state.read().tree.find(parent(path)).is_none() {
-            let text = "The parent of this node was deleted, too. Restore the parent.";
-            return Err(ConsoleError::Invalid(text.into()));
-        }
-        Ok(())
-    }
-
-    /// Recreates from `source` the nodes at and below `path` that no longer exist, and returns how
-    /// many were created.
-    ///
-    /// # Errors
-    /// If the snapshot is damaged, or the user may not create the nodes.
-    pub(crate) async fn restore_missing(
-        &self,
-        principal: &Principal,
-        source: &RestoreSource,
-        path: &str,
-    ) -> Result<usize, ConsoleError> {
-        self.require_parent(path)?;
-        let comparison = self.compare(principal, source, path)?;
-        if comparison.cut {
-            let text = "There are too many differences: restore a smaller part of the tree.";
-            return Err(ConsoleError::Invalid(text.into()));
-        }
-        let missing = comparison.removed_paths();
-        let rules = load_settings(&self.config).rules;
-        let mut nodes = Vec::new();
-        let mut budget = MAX_RESTORED_BYTES;
-        let examined = source.visit_nodes(self.disk.as_ref(), &mut |node| {
-            if !missing.contains(node.path) {
-                return true;
-            }
-            let rest = budget.checked_sub(entry_size(node));
-            budget = rest.unwrap_or(0);
-            nodes.extend(restorable_entry(node, &rules));
-            rest.is_some()
-        });
-        if !examined.map_err(|_| ConsoleError::CorruptSnapshot)? {
-            return Err(too_much_data());
-        }
-        self.restore(principal, nodes).await
+        Ok(deletions)
     }
 
     /// Checks that the user may take a snapshot, and writes the audit line. As for `roo backup
@@ -497,11 +272,6 @@ impl Console {
     }
 }
 
-pub(super) fn too_much_data() -> ConsoleError {
-    let text = "This is too much data: restore a smaller part of the tree, or use roo restore.";
-    ConsoleError::Invalid(text.into())
-}
-
 fn too_many_nodes() -> ConsoleError {
     let text = "There are too many nodes to delete them at once. Delete smaller parts, or use roo deleteall.";
     ConsoleError::Invalid(text.into())
@@ -509,7 +279,7 @@ fn too_many_nodes() -> ConsoleError {
 
 /// Replaces an empty ACL with the open ACL. Both allow everything, but the server rejects a create
 /// request with an empty ACL.
-fn acl_or_open(acl: Vec<Acl>) -> Vec<Acl> {
+pub(super) fn acl_or_open(acl: Vec<Acl>) -> Vec<Acl> {
     if acl.is_empty() {
         return vec![Acl::open()];
     }

@@ -45,8 +45,8 @@ fn start_thread() -> io::Result<CommandQueue> {
     Ok(queue)
 }
 
-/// A user whose request has reached the console through another port or server.
-pub(super) fn principal_of(caller: Origin) -> Principal {
+/// A user whose request has reached the console through the client port.
+fn principal_of(caller: Origin) -> Principal {
     Principal {
         port: Port::Admin,
         address: caller.address,

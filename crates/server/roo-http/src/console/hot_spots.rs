@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use super::clients::Client;
 use super::load::{HISTORY_MS, LoadReport, Scope, busiest, highest};
 use super::peer_query::PeerQuery;
-use super::trash::parent;
+use super::tree::parent;
 use super::visibility::may_discover;
 use super::{Console, ConsoleError, tree};
 

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::to_vec;
 
 use super::Console;
-use super::changes::UndoRequest;
 use super::clients::Search;
 use super::load::Scope;
 use super::samples::Period;
@@ -35,11 +34,6 @@ pub(crate) enum PeerQuery {
     Watchers(String),
     /// The load that the server's clients cause: [`Option<super::load::LoadReport>`].
     Load(Scope),
-    /// The deleted subtrees in the server's trash: [`Vec<super::trash::TrashEntry>`].
-    Deleted,
-    /// Restores an entry from the server's trash, or returns a message for the user: [`Result<(),
-    /// String>`].
-    Undo(UndoRequest),
 }
 
 impl ConsoleHooks for Console {
@@ -66,8 +60,6 @@ impl ConsoleHooks for Console {
             PeerQuery::Sessions(sessions) => to_vec(&self.local_clients_by_session(&sessions)),
             PeerQuery::Watchers(path) => to_vec(&self.local_watchers(&path)),
             PeerQuery::Load(scope) => to_vec(&self.local_load(&scope)),
-            PeerQuery::Deleted => to_vec(&self.list_local_trash()),
-            PeerQuery::Undo(request) => to_vec(&self.handle_forwarded_undo(request)),
         };
         response.unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Finds the time ranges to which the console can restore nodes, by scanning this server's files
+//! Finds the time ranges that `roo restore` can restore, by scanning this server's files
 //! and the continuous backup. Scans are expensive, so their results are cached.
 
 use std::sync::Arc;
@@ -9,9 +9,7 @@ use roo_backup::catalogue::{Point, Span};
 use roo_backup::error::BackupError;
 use roo_backup::store::Store;
 use roo_base::limits;
-use roo_history::history::History;
 use roo_proto::ids::WallTime;
-use roo_server::storage::load_settings;
 use roo_store::file_name::SnapshotFile;
 use serde::Serialize;
 use tokio::task::spawn_blocking;
@@ -141,9 +139,7 @@ impl Console {
     }
 
     fn local_start(&self) -> Option<Point> {
-        let (snapshots, logs) = (&self.dir.snapshots, &self.dir.logs);
-        let history = History::open(&self.disk, snapshots, logs, load_settings(&self.config));
-        history.start().ok().flatten()
+        self.local_history().start().ok().flatten()
     }
 
     async fn backup_spans(self: Arc<Self>) -> Result<Vec<Span>, BackupError> {

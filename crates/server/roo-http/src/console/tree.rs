@@ -224,22 +224,6 @@ impl Console {
         }
     }
 
-    /// The names of a node's children, without ephemeral ones and without those that the user may
-    /// not read.
-    pub(super) fn readable_child_names(&self, principal: &Principal, path: &str) -> Vec<String> {
-        let names = self.fold_children(
-            |state| find(state, principal, path),
-            |names: &mut Vec<String>, state, child| {
-                let is_ephemeral = state.tree.stat(child).ephemeral_owner != 0;
-                let has_capacity = names.len() <= limits::CONSOLE_COMPARED_NODES;
-                if has_capacity && !is_ephemeral && principal.may_read(state, child) {
-                    names.push(state.tree.name(child).to_owned());
-                }
-            },
-        );
-        names.unwrap_or_default()
-    }
-
     /// What deleting a node would remove.
     ///
     /// # Errors
@@ -356,4 +340,9 @@ impl Permission {
             permissions: acls::letters(*perms),
         }
     }
+}
+
+/// The parent of a path.
+pub(super) fn parent(path: &str) -> &str {
+    roo_proto::path::split(path).map_or("/", |(parent, _)| parent)
 }

@@ -2,26 +2,40 @@
 //! that were removed by the same recursive delete.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
-use roo_backup::moment::Moment;
-use roo_client::subtree::Entry;
+use bytes::Bytes;
+use roo_client::NodeKind;
+use roo_client::subtree::{self, Atomicity, Change, Entry};
 use roo_history::changes::Operation;
-use roo_history::deletion::RecursiveDelete;
-use roo_proto::acl::PERM_READ;
+use roo_history::deletion::{DeletedNode, RecursiveDelete};
+use roo_history::error::HistoryError;
+use roo_history::history::History;
+use roo_history::replay::Replay;
+use roo_proto::acl::{Acl, PERM_READ};
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::path::is_under;
 use roo_proto::txn::TxnHeader;
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
+use roo_state::rules::Rules;
+use roo_state::tree::{NodeKind as StoredKind, kind_of};
 use roo_status::responses::Undo;
+use roo_store::error::StoreError;
 use serde::Serialize;
 
-use super::changes::{MAX_RESTORED_BYTES, too_much_data};
+use super::changes::acl_or_open;
 use super::history::ChangeKind;
-use super::trash::{Nodes, entry_size, parent, restorable_entry};
+use super::tree::{self, parent};
 use super::visibility::{ProtectedDeletions, may_discover};
-use super::{Console, ConsoleError, tree};
+use super::{Console, ConsoleError};
+
+/// The maximum bytes of data and ACLs in one restore.
+const MAX_RESTORED_BYTES: usize = 64 * 1024 * 1024;
+
+/// Nodes by their paths, each after its parent.
+type Nodes = Vec<(String, Entry)>;
 
 /// The numbers of nodes that were and weren't restored.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -143,25 +157,22 @@ impl Console {
             return Err(ConsoleError::NoPermission);
         }
         let deletion = self.find_deletion(root, zxid).ok_or(ConsoleError::NoNode)?;
-        let (mut replay, _guard) = self.replay_to(Moment::Zxid(deletion.zxid_before())).await?;
+        let _guard = self.replay_lock.lock().await;
+        let mut replay = self.replay_to(deletion.zxid_before())?;
         let rules = load_settings(&self.config).rules;
         let (mut deleted, mut bytes) = (BTreeMap::new(), 0);
         let read = deletion.nodes(&self.local_history(), &mut replay, &mut |node| {
             bytes += entry_size(node);
             if bytes <= MAX_RESTORED_BYTES {
-                deleted.insert(
-                    node.path.to_owned(),
-                    restorable_entry(node, &rules).map(|(_, entry)| entry),
-                );
+                deleted.insert(node.path.to_owned(), restorable_entry(node, &rules));
             }
         });
         drop(replay);
-        read.map_err(|error| {
-            tracing::warn!(%error, "the console can't read the logs");
-            ConsoleError::DataDirUnreadable
-        })?;
+        read.map_err(|error| unreadable_logs(&error))?;
         if bytes > MAX_RESTORED_BYTES {
-            return Err(too_much_data());
+            let text =
+                "This is too much data: restore a smaller part of the tree, or use roo restore.";
+            return Err(ConsoleError::Invalid(text.into()));
         }
         if deleted.values().all(Option::is_none) {
             let text = "An ephemeral node can't be restored: it belongs to its session. For an earlier delete, name one of its nodes.";
@@ -224,4 +235,121 @@ impl Console {
         }
         Some(deletion)
     }
+
+    /// This server's snapshots and logs.
+    pub(super) fn local_history(&self) -> History {
+        let (snapshots, logs) = (&self.dir.snapshots, &self.dir.logs);
+        History::open(&self.disk, snapshots, logs, load_settings(&self.config))
+    }
+
+    /// Rebuilds the state at `zxid`. The caller must hold `replay_lock` while the state is in memory.
+    fn replay_to(&self, zxid: Zxid) -> Result<Replay, ConsoleError> {
+        let tree_bytes = self.shared.state.read().tree.memory();
+        if self.shared.memory.remaining_bytes(tree_bytes) < tree_bytes {
+            let text = "The server has too little memory for this. Use roo restore.";
+            return Err(ConsoleError::Invalid(text.into()));
+        }
+        let replay = self.local_history().state_from(zxid, zxid);
+        replay.map_err(|error| match error {
+            HistoryError::Store(error) => unreadable_logs(&error),
+            _ => {
+                let text = "The server's snapshots and logs don't go back that far. Use roo restore with a backup.";
+                ConsoleError::Invalid(text.into())
+            }
+        })
+    }
+
+    /// Recreates those of `nodes` that don't exist, and returns how many were created.
+    async fn restore(&self, principal: &Principal, nodes: Nodes) -> Result<usize, ConsoleError> {
+        let client = self.session(principal).await?;
+        let creations = nodes.into_iter().filter_map(|(path, mut entry)| {
+            let is_missing = self.shared.state.read().tree.find(&path).is_none();
+            entry.acl = acl_or_open(entry.acl);
+            Some((path, entry.into_create().filter(|_| is_missing)?))
+        });
+        let creations: Vec<_> = creations.collect();
+        let written =
+            subtree::write(&client, &creations, Atomicity::split(usize::MAX), |_| {}).await;
+        let total = creations.len();
+        match written {
+            Ok(()) => {
+                let advances = self.plan_sequences(&creations);
+                let written =
+                    subtree::write(&client, &advances, Atomicity::split(usize::MAX), |_| {}).await;
+                written.map(|()| total).map_err(|it| ConsoleError::Failed(format!("The nodes were restored, but new sequential nodes may collide with them: {}.", it.error.reason())))
+            }
+            Err(partial) if partial.done == 0 => Err(partial.error.into()),
+            Err(partial) => Err(ConsoleError::Failed(format!(
+                "Only {} of {total} nodes were restored: {}.",
+                partial.done,
+                partial.error.reason()
+            ))),
+        }
+    }
+
+    /// Raises the counters of parents, so that new sequential nodes come after the restored ones.
+    fn plan_sequences(&self, restored: &[(String, Change)]) -> Vec<(String, Change)> {
+        const DIGITS: usize = 10;
+        // Each step is a create and a delete. Larger numbers are mostly timestamps.
+        let mut steps_left: u32 = 1_000_000;
+        let mut highest = BTreeMap::new();
+        for (path, _) in restored {
+            let digits = path.get(path.len().saturating_sub(DIGITS)..);
+            if let Some(number) = digits
+                .and_then(|it| it.parse::<u32>().ok())
+                .filter(|it| *it < steps_left)
+            {
+                let entry = highest.entry(parent(path)).or_default();
+                *entry = number.max(*entry);
+            }
+        }
+        let advances = highest.into_iter().filter_map(|(path, number)| {
+            let state = self.shared.state.read();
+            let next =
+                roo_client::internals::next_sequence(&state.tree.stat(state.tree.find(path)?));
+            let count = u32::try_from(i64::from(number) - next).ok()? + 1;
+            steps_left = steps_left.checked_sub(count)?;
+            let child = roo_client::internals::COUNTER_CHILD.to_owned();
+            Some((path.to_owned(), Change::AdvanceSequence { child, count }))
+        });
+        advances.collect()
+    }
+
+    fn require_parent(&self, path: &str) -> Result<(), ConsoleError> {
+        if self.shared.state.read().tree.find(parent(path)).is_none() {
+            let text = "The parent of this node was deleted, too. Restore the parent.";
+            return Err(ConsoleError::Invalid(text.into()));
+        }
+        Ok(())
+    }
+}
+
+fn unreadable_logs(error: &StoreError) -> ConsoleError {
+    tracing::warn!(%error, "the console can't read the logs");
+    ConsoleError::DataDirUnreadable
+}
+
+/// The content needed to recreate a node. `None` if it's ephemeral, and so can't be recreated for
+/// its session.
+fn restorable_entry(node: &DeletedNode<'_>, rules: &Rules) -> Option<Entry> {
+    let kind = match kind_of(node.owner, rules) {
+        StoredKind::Ephemeral(_) => return None,
+        StoredKind::Persistent => NodeKind::Persistent,
+        StoredKind::Container => NodeKind::Container,
+        StoredKind::Ttl(ms) => NodeKind::PersistentTtl(Duration::from_millis(ms.unsigned_abs())),
+    };
+    Some(Entry {
+        data: node.data.map(Bytes::copy_from_slice),
+        acl: node.acl.to_vec(),
+        kind: Some(kind),
+        ..Entry::default()
+    })
+}
+
+/// The bytes that a node takes in a [`Plan`]. Nodes in the tree share their ACLs, but each entry has
+/// its own copy.
+fn entry_size(node: &DeletedNode<'_>) -> usize {
+    let acl_size = |acl: &Acl| size_of::<Acl>() + acl.id.scheme.len() + acl.id.id.len();
+    let acl_bytes: usize = node.acl.iter().map(acl_size).sum();
+    size_of::<Entry>() + node.path.len() + node.data.map_or(0, <[u8]>::len) + acl_bytes
 }

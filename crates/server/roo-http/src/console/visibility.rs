@@ -15,7 +15,10 @@ use roo_state::tree::NodeId;
 
 use super::Console;
 use super::history::ChangeKind;
-use super::trash::parent;
+use super::tree::parent;
+
+/// The maximum number of paths that [`ProtectedDeletions`] remembers.
+const MAX_PROTECTED_NODES: usize = 2_000_000;
 
 /// Whether every ancestor of `path`, up to and including `root`, exists and passes `test`. This is
 /// trivially true if `path` is `root`.
@@ -105,9 +108,8 @@ impl<'a> ChangeFilter<'a> {
 /// that of their descendants. The change buffer has the same rule for the feed and for watches.
 #[derive(Default)]
 pub(super) struct ProtectedDeletions {
-    /// The latest such deletion, by the hash of the path.
-    deletions: HashMap<u64, Zxid>,
-    hasher: RandomState,
+    /// The latest such deletion.
+    last_deletion: Option<Zxid>,
     /// The latest change of an ACL that let the user in or shut them out.
     pub(super) last_switch: Zxid,
     /// There were too many to remember, so everything is hidden.
@@ -125,13 +127,13 @@ impl ProtectedDeletions {
         if console.config.skip_acl {
             return found;
         }
-        let mut protected = HashSet::new();
+        let (mut protected, hasher) = (HashSet::new(), RandomState::new());
         for log in console.latest_logs().iter().rev() {
             console.scan_log(log, &mut |header, write| {
                 if found.is_full || !relevant(write.path) {
                     return;
                 }
-                let hash = found.hasher.hash_one(write.path);
+                let hash = hasher.hash_one(write.path);
                 let kind = ChangeKind::from(write.operation);
                 let has_switched = match write.acl {
                     Some(acl) if permits(acl, PERM_READ, &principal.ids) => protected.remove(&hash),
@@ -140,29 +142,17 @@ impl ProtectedDeletions {
                 };
                 match kind {
                     ChangeKind::Acl if has_switched => found.last_switch = header.zxid,
-                    ChangeKind::Deleted if has_switched => {
-                        found.deletions.insert(hash, header.zxid);
-                    }
+                    ChangeKind::Deleted if has_switched => found.last_deletion = Some(header.zxid),
                     _ => {}
                 }
-                found.is_full =
-                    protected.len() + found.deletions.len() > limits::CONSOLE_COMPARED_NODES;
+                found.is_full = protected.len() > MAX_PROTECTED_NODES;
             });
         }
         found
     }
 
-    /// Whether the node that `path` had at `zxid` is one of them.
-    pub(super) fn hides(&self, path: &str, zxid: Zxid) -> bool {
-        self.is_full
-            || self
-                .deletions
-                .get(&self.hasher.hash_one(path))
-                .is_some_and(|it| *it >= zxid)
-    }
-
     /// Whether any of them was deleted at or after `zxid`.
     pub(super) fn any_since(&self, zxid: Zxid) -> bool {
-        self.is_full || self.deletions.values().any(|it| *it >= zxid)
+        self.is_full || self.last_deletion.is_some_and(|it| it >= zxid)
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_config::scrub::ScrubSettings;
-use roo_history::snapshot::examine_snapshot;
+use roo_history::snapshot::verify_snapshot;
 use roo_node::cleanup::log_replaced_files;
 use roo_proto::ids::Zxid;
 use roo_replica::Role;
@@ -92,7 +92,7 @@ impl ScrubThread {
         let baseline = baseline.ok_or(ScrubAbort::Interrupted)?;
         self.repair_small_files(unrepaired)?;
         let disk = self.paced_disk();
-        let damage = scrub::check(&disk, &self.shared.dir, &baseline, &read_snapshot);
+        let damage = scrub::check(&disk, &self.shared.dir, &baseline, &verify_snapshot);
         // Check whether the server is stopping: that makes reads fail, which can look like damage.
         pause(&self.shared, Duration::ZERO)?;
         let damage = self.if_current(&baseline, |_| damage)?;
@@ -106,7 +106,7 @@ impl ScrubThread {
         })?;
         let snapshot = self.snapshot_after(rolled_at)?;
         // Read the new snapshot back, because this disk has just damaged a file.
-        let verified = read_snapshot(disk.as_ref(), &snapshot);
+        let verified = verify_snapshot(disk.as_ref(), &snapshot);
         pause(&self.shared, Duration::ZERO)?;
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.dir);
         let replaced = self.if_current(&baseline, |store| {
@@ -210,10 +210,6 @@ impl ScrubThread {
             }
         }
     }
-}
-
-fn read_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError> {
-    examine_snapshot(disk, file, &mut |_| true).map(|_| ())
 }
 
 /// Sleeps for `time`. Fails with `Interrupted` if the server is stopping.

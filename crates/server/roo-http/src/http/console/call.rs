@@ -175,10 +175,9 @@ impl From<ConsoleError> for Problem {
     fn from(error: ConsoleError) -> Self {
         let text = &error.to_string();
         match error {
-            ConsoleError::NoNode
-            | ConsoleError::NoSnapshot
-            | ConsoleError::NoSession
-            | ConsoleError::NotInTrash => Self::new(StatusCode::NOT_FOUND, "NO_NODE", text),
+            ConsoleError::NoNode | ConsoleError::NoSession => {
+                Self::new(StatusCode::NOT_FOUND, "NO_NODE", text)
+            }
             ConsoleError::NoPermission
             | ConsoleError::MayNotChange
             | ConsoleError::CommandRefused(_) => Self::forbidden(text),
@@ -191,7 +190,7 @@ impl From<ConsoleError> for Problem {
             ConsoleError::Failed(_) => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", text)
             }
-            ConsoleError::DataDirUnreadable | ConsoleError::CorruptSnapshot => Self::internal(text),
+            ConsoleError::DataDirUnreadable => Self::internal(text),
         }
     }
 }

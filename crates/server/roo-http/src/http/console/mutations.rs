@@ -75,13 +75,6 @@ struct Delete {
 }
 
 #[derive(Deserialize)]
-struct Undo {
-    id: String,
-    /// The server that keeps the copy; by default, this one.
-    server: Option<i64>,
-}
-
-#[derive(Deserialize)]
 struct Undelete {
     path: String,
     /// The transaction that deleted the node.
@@ -91,16 +84,6 @@ struct Undelete {
 #[derive(Deserialize)]
 struct EndSession {
     session: String,
-}
-
-#[derive(Deserialize)]
-struct Restore {
-    /// A snapshot's file name, or a point in time.
-    name: String,
-    path: String,
-    /// Whether to restore the missing nodes. If false, the differences are only reported.
-    #[serde(default)]
-    apply: bool,
 }
 
 #[derive(Deserialize)]
@@ -137,19 +120,6 @@ pub(super) fn routes() -> Router {
         }
         console.delete(user, &path, nodes).await
     });
-    let undo = mutation(async |console, user, Undo { id, server }| {
-        console.undo_on_server(server, user, parse_id(&id)?).await
-    });
-    let restore = mutation(async |console, user, Restore { name, path, apply }| {
-        let source = console.open_restore_source(&name).await?;
-        let restored = if apply {
-            console.restore_missing(user, &source, &path).await?
-        } else {
-            0
-        };
-        let diff = console.compare(user, &source, &path)?;
-        Ok(json!({ "restored": restored, "differences": diff.differences, "cut": diff.cut }))
-    });
     let undelete = mutation(async |console, user, Undelete { path, zxid }| {
         console.undelete(user, &path, Zxid(parse_id(&zxid)?)).await
     });
@@ -162,10 +132,8 @@ pub(super) fn routes() -> Router {
         .route("/tree/acl", set_acl)
         .route("/tree/delete", delete)
         .route("/tree/undelete", undelete)
-        .route("/undo", undo)
         .route("/clients/end", post(end_session))
         .route("/backups/save", post(take_snapshot))
-        .route("/backups/restore", restore)
 }
 
 /// A route that changes nodes.

@@ -38,7 +38,7 @@ enum Access {
 }
 
 pub(super) fn routes() -> Router {
-    use Access::{Files, Nodes, Public};
+    use Access::{Nodes, Public};
     let log = query(Public, async |console, user, _| {
         Ok(console.latest_events(user).await)
     });
@@ -74,30 +74,17 @@ pub(super) fn routes() -> Router {
             .hot_spots(user, &path(query), seconds.as_deref())
             .await
     });
-    let undo = query(Nodes, async |console, user, _| {
-        Ok(json!({ "deleted": console.list_trash(user).await }))
-    });
-    let compare = query(Files, async |console, user, mut query| {
-        let name = query.take("name").unwrap_or_default();
-        console.compare(
-            user,
-            &console.open_restore_source(&name).await?,
-            &path(query),
-        )
-    });
     Router::new()
         .route("/me", get(me))
         .route("/ensemble", get(ensemble))
         .route("/charts", query(Public, charts))
         .route("/log", log)
         .route("/backups", get(backups))
-        .route("/backups/compare", compare)
         .route("/clients", clients)
         .route("/client", client)
         .merge(tree_routes())
         .route("/locks", locks)
         .route("/hot", hot)
-        .route("/undo", undo)
 }
 
 fn tree_routes() -> Router {

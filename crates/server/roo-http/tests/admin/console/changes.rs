@@ -1,14 +1,17 @@
 //! What the console changes, and how it's undone.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use roo_backup::location::Location;
+use roo_backup::moment::Moment;
 use roo_config::ServerConfig;
 use roo_config::admin::ConsoleMode;
-use roo_history::snapshot::examine_snapshot;
+use roo_history::history::History;
+use roo_history::snapshot::{LoadSettings, read_snapshot};
+use roo_proto::ids::WallTime;
 use roo_proto::op_code;
-use roo_store::disk::OsDisk;
+use roo_store::disk::{Disk, OsDisk};
 use roo_store::file_name::list_snapshots;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{await_true, await_value};
@@ -33,6 +36,13 @@ pub(super) fn done(browser: &Browser<'_>, call: &str, body: &Value) -> Value {
     let response = browser.post(call, body);
     assert_eq!(response.status, 200, "{call}: {}", response.text());
     serde_json::from_str(response.text()).unwrap()
+}
+
+/// Waits until the server's log has the deletion of a node. Returns the request that restores it.
+pub(super) fn deletion_of(browser: &Browser<'_>, path: &str) -> Value {
+    let latest = || browser.get(&format!("node?path={path}"))["history"][0].clone();
+    let deletion = await_value("the deletion", latest, |it| it["what"] == "deleted");
+    json!({ "path": path, "zxid": deletion["zxid"] })
 }
 
 #[test]
@@ -94,24 +104,15 @@ fn a_deleted_subtree_can_be_restored() {
     let delete = |name: &str, nodes| json!({ "path": "/a/b", "name": name, "nodes": nodes });
     assert_eq!(browser.post("tree/delete", &delete("a", 3)).status, 400);
     assert_eq!(browser.post("tree/delete", &delete("b", 2)).status, 409);
-    let undo = done(&browser, "tree/delete", &delete("b", 3));
+    done(&browser, "tree/delete", &delete("b", 3));
     assert_eq!(browser.try_get("tree?path=/a/b").status, 404);
-    let deleted = browser.get("undo");
-    assert_eq!(deleted["deleted"][0]["path"], "/a/b");
-    assert_eq!(deleted["deleted"][0]["nodes"], 3);
-    let passed_on = "X-Forwarded-For: 10.0.0.1\r\n";
-    let stranger = server.request("GET", "/console/api/undo", passed_on);
-    assert_eq!(stranger.status, 401);
-    let id = json!({ "id": undo["undo"] });
-    assert_eq!(browser.post("undo", &id).status, 200);
-    let restored = browser.get("tree?path=/a/b/d");
-    assert_eq!(restored["data"], "L2EvYi9k");
-    assert_eq!(browser.get("undo")["deleted"], json!([]));
-    assert_eq!(browser.post("undo", &id).status, 404);
+    let undelete = deletion_of(&browser, "/a/b");
+    assert_eq!(done(&browser, "tree/undelete", &undelete)["restored"], 3);
+    assert_eq!(browser.get("tree?path=/a/b/d")["data"], "L2EvYi9k");
 }
 
 #[test]
-fn a_large_acl_is_not_copied_for_every_deleted_node() {
+fn a_large_acl_is_not_copied_for_every_restored_node() {
     let server = writing();
     let mut client = server.client();
     let user = format!("{}:hash", "u".repeat(1_000_000));
@@ -122,65 +123,23 @@ fn a_large_acl_is_not_copied_for_every_deleted_node() {
         assert_eq!(client.call(1, op_code::CREATE, &create).unwrap().error, 0);
     }
     let delete = json!({ "path": "/a", "name": "a", "nodes": 71 });
-    let response = browser(&server).post("tree/delete", &delete);
-    assert_contains(response.text(), "Delete smaller parts");
-}
-
-#[test]
-fn nodes_missing_since_a_snapshot_are_brought_back() {
-    let server = writing();
-    let mut client = server.client();
-    for path in ["/a", "/a/gone", "/a/changed", "/a/acl"] {
-        client.create(path, b"1").unwrap();
-    }
     let browser = browser(&server);
-    let name = done(&browser, "backups/save", &json!({}))["name"].clone();
-    let name = name.as_str().unwrap();
-    done(
-        &browser,
-        "tree/delete",
-        &json!({ "path": "/a/gone", "name": "gone", "nodes": 1 }),
-    );
-    done(
-        &browser,
-        "tree/set",
-        &json!({ "path": "/a/changed", "revision": browser.get("tree?path=/a/changed")["stat"]["revision"], "data": "Mg==" }),
-    );
-    client.create("/a/new", b"").unwrap();
-    let acl = wire::set_acl("/a/acl", &[(1, "world", "anyone")]);
-    assert_eq!(client.call(1, op_code::SET_ACL, &acl).unwrap().error, 0);
-    let compared = browser.get(&format!("backups/compare?name={name}&path=/a"));
-    let expected = json!([
-        { "path": "/a/acl", "kind": "changed" },
-        { "path": "/a/changed", "kind": "changed" },
-        { "path": "/a/gone", "kind": "removed" },
-        { "path": "/a/new", "kind": "added" },
-    ]);
-    assert_eq!(compared["differences"], expected);
-    assert_eq!(browser.get("backups")["snapshots"][0]["verified"], true);
-    let restore = json!({ "name": name, "path": "/a", "apply": true });
-    let left = done(&browser, "backups/restore", &restore);
-    assert_eq!(left["differences"].as_array().unwrap().len(), 3);
-    assert_eq!(browser.get("tree?path=/a/gone")["data"], "MQ==");
+    done(&browser, "tree/delete", &delete);
+    let response = browser.post("tree/undelete", &deletion_of(&browser, "/a"));
+    assert_contains(response.text(), "too much data");
 }
 
-/// Takes a snapshot. Returns its name and the owners at and below `/a`, which encode the kinds of
-/// nodes. Clients see 0 for containers and TTL nodes.
-fn save_owners(server: &Server) -> (Value, BTreeMap<String, i64>) {
+/// Takes a snapshot, and returns its owners at and below `/a`, which encode the kinds of nodes.
+/// Clients see 0 for containers and TTL nodes.
+fn save_owners(server: &Server) -> [i64; 3] {
     let name = done(&browser(server), "backups/save", &json!({}))["name"].clone();
     let files = list_snapshots(&OsDisk, &server.dir.path().join("version-2")).unwrap();
     let file = files
         .iter()
         .find(|file| file.path.ends_with(name.as_str().unwrap()));
-    let mut owners = BTreeMap::new();
-    examine_snapshot(&OsDisk, file.unwrap(), &mut |node| {
-        if node.path.starts_with("/a") {
-            owners.insert(node.path.to_owned(), node.owner);
-        }
-        true
-    })
-    .unwrap();
-    (name, owners)
+    let loaded = read_snapshot(&OsDisk, file.unwrap(), &LoadSettings::for_tools());
+    let tree = &loaded.unwrap().state.tree;
+    ["/a", "/a/plain", "/a/ttl"].map(|path| tree.owner(tree.find(path).unwrap()))
 }
 
 #[test]
@@ -202,20 +161,14 @@ fn containers_and_ttl_nodes_come_back_as_such() {
         .call(2, op_code::CREATE_TTL, &ttl.long(3_600_000).0)
         .unwrap();
     client.create("/a/plain", b"").unwrap();
-    let (name, before) = save_owners(&server);
-    let owners: Vec<i64> = before.values().copied().collect();
-    assert_eq!(owners, [i64::MIN, 0, (0xFF << 56) | 3_600_000]);
+    let owners = [i64::MIN, 0, (0xFF << 56) | 3_600_000];
+    assert_eq!(save_owners(&server), owners);
 
     let browser = browser(&server);
     let delete = json!({ "path": "/a", "name": "a", "nodes": 3 });
-    let undo = json!({ "id": done(&browser, "tree/delete", &delete)["undo"] });
-    assert_eq!(browser.post("undo", &undo).status, 200);
-    assert_eq!(save_owners(&server).1, before, "after the undo");
-
     done(&browser, "tree/delete", &delete);
-    let restore = json!({ "name": name, "path": "/a", "apply": true });
-    done(&browser, "backups/restore", &restore);
-    assert_eq!(save_owners(&server).1, before, "restored from a snapshot");
+    done(&browser, "tree/undelete", &deletion_of(&browser, "/a"));
+    assert_eq!(save_owners(&server), owners);
 }
 
 /// A server with `/a/gone`, which was deleted, and the change that deleted it.
@@ -240,31 +193,21 @@ fn with_deletion(change: impl FnOnce(&mut ServerConfig)) -> (Server, Value) {
 }
 
 #[test]
-fn nodes_return_as_they_were_before_any_change() {
-    let (server, deletion) = with_deletion(|_| {});
+fn the_backups_page_says_how_far_the_logs_go_back() {
+    let (server, _) = with_deletion(|_| {});
     let browser = browser(&server);
-    let zxid = deletion["zxid"].as_str().unwrap();
-    let zxid = i64::from_str_radix(&zxid[2..], 16).unwrap();
-    let time = deletion["at"].as_i64().unwrap();
-    for before in [format!("{:#x}", zxid - 1), (time - 1).to_string()] {
-        let compared = browser.get(&format!("backups/compare?name={before}&path=/"));
-        let expected = json!([{ "path": "/a/gone", "kind": "removed" }]);
-        assert_eq!(compared["differences"], expected, "{before}");
-    }
-    let restore = json!({ "name": (time - 1).to_string(), "path": "/a/gone", "apply": true });
-    let left = done(&browser, "backups/restore", &restore);
-    assert_eq!(left["differences"], json!([]));
-    assert_eq!(browser.get("tree?path=/a/gone")["data"], "MQ==");
-    let earlier = browser.try_get("backups/compare?name=1000000000000&path=/");
-    assert_contains(earlier.text(), "go back that far");
-    // The page says exactly how far back that is.
+    let name = done(&browser, "backups/save", &json!({}))["name"].clone();
+    let snapshot = browser.get("backups")["snapshots"][0].clone();
+    assert_eq!(
+        (&snapshot["name"], &snapshot["is_incomplete"]),
+        (&name, &json!(false))
+    );
     let from = restorable(&browser)["local_from_at"].as_i64().unwrap();
-    let status = |at: i64| {
-        browser
-            .try_get(&format!("backups/compare?name={at}"))
-            .status
-    };
-    assert_eq!([from - 1, from].map(status), [400, 200]);
+    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let dir = server.dir.path().join("version-2");
+    let history = History::open(&disk, &dir, &dir, LoadSettings::for_tools());
+    let is_restorable = |at| history.state_at(Moment::Time(WallTime(at))).is_ok();
+    assert_eq!([from - 1, from].map(is_restorable), [false, true]);
 }
 
 #[test]
@@ -303,8 +246,7 @@ fn a_recursive_delete_is_restored_with_its_descendants() {
     }
 
     let browser = browser(&server);
-    let undelete =
-        json!({ "path": "/a", "zxid": browser.get("node?path=/a")["history"][0]["zxid"] });
+    let undelete = deletion_of(&browser, "/a");
     let counts = done(&browser, "tree/undelete", &undelete);
     assert_eq!(
         counts,
@@ -323,7 +265,7 @@ fn restorable(browser: &Browser<'_>) -> Value {
 }
 
 #[test]
-fn nodes_return_from_the_continuous_backup() {
+fn the_backups_page_shows_the_ranges_of_the_continuous_backup() {
     let place = tempfile::tempdir().unwrap();
     let save = |config: &mut ServerConfig| {
         config.backup.location = Some(Location::Directory(place.path().join("backup")));
@@ -345,10 +287,6 @@ fn nodes_return_from_the_continuous_backup() {
     let has_it =
         |it: &Value| it["from_at"].as_i64() < Some(time) && it["to_at"].as_i64() >= Some(time);
     assert!(ranges.as_array().unwrap().iter().any(has_it), "{ranges}");
-    let restore = json!({ "name": (time - 1).to_string(), "path": "/a", "apply": true });
-    done(&browser(&server), "backups/restore", &restore);
-    let restored = Browser::open(&server).get("tree?path=/a/gone");
-    assert_eq!(restored["data"], "MQ==");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Browser;
-use super::changes::{browser, done};
+use super::changes::{browser, deletion_of, done};
 use super::hot_spots::{await_load, kinds, load_of};
 use crate::client::Server;
 
@@ -94,17 +94,18 @@ fn any_server_undoes_what_another_one_has_deleted() {
         "tree/create",
         &json!({ "path": "/a", "data": "MQ==" }),
     );
-    let delete = json!({ "path": "/a", "name": "a", "nodes": 1 });
-    let kept = done(&one, "tree/delete", &delete);
-    let deleted = await_response(&two, "undo", |it| it["deleted"][0]["path"] == "/a");
-    let (id, server) = (&kept["undo"], &deleted["deleted"][0]["server"]);
-    assert_eq!((id, server), (&deleted["deleted"][0]["id"], &json!(1)));
-    await_response(&two, "tree", |it| it["total"] == 1);
-    let undo = json!({ "id": id, "server": server });
-    done(&two, "undo", &undo);
     await_response(&two, "tree", |it| it["children"][0]["name"] == "a");
-    let again = two.post("undo", &undo);
-    assert_contains(again.text(), "restored already");
+    let delete = json!({ "path": "/a", "name": "a", "nodes": 1 });
+    done(&one, "tree/delete", &delete);
+    let undelete = deletion_of(&two, "/a");
+    // The log can be ahead of the tree.
+    await_response(&two, "tree", |it| it["total"] == 1);
+    done(&two, "tree/undelete", &undelete);
+    await_response(&one, "tree", |it| it["children"][0]["name"] == "a");
+    assert_contains(
+        two.post("tree/undelete", &undelete).text(),
+        "already exists",
+    );
 }
 
 #[test]

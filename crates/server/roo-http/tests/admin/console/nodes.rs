@@ -146,7 +146,6 @@ fn names_below_a_node_that_may_not_be_listed_stay_hidden() {
     let mut holder = client_of_ann(&server);
     let lock = create("/top/ann/hidden/_c_1-lock-0000000001", b"", EPHEMERAL);
     assert_eq!(holder.call(1, op_code::CREATE, &lock).unwrap().error, 0);
-    let snapshot = done(&ann, "backups/save", &json!({}))["name"].clone();
     let gone = json!({ "path": "/top/ann/hidden/gone", "name": "gone", "nodes": 1 });
     done(&ann, "tree/delete", &gone);
     let stranger = Browser::open(&server);
@@ -155,9 +154,7 @@ fn names_below_a_node_that_may_not_be_listed_stay_hidden() {
         "tree/search?path=/top&name=*",
         "locks",
         "hot",
-        "undo",
         &format!("client?session={:x}", holder.session),
-        &format!("backups/compare?path=/&name={}", snapshot.as_str().unwrap()),
     ] {
         assert!(ann.get(call).to_string().contains("hidden"), "{call}");
         let shown = stranger.get(call).to_string();
