@@ -214,7 +214,6 @@ const GROUPS: &[RowGroup] = &[
         &[Kind::Apache, Kind::Roo, Kind::Floor],
         volumes::measure,
     ),
-    group(&["volumes-history"], ROO, volumes::history),
     group(&["disk-bytes"], ROO, volumes::disk_bytes),
     group(slow_syncs::ROWS, BOTH, slow_syncs::measure),
     group(&["quorum-reads"], ROO, quorum_reads::measure),

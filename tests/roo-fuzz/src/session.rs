@@ -67,15 +67,13 @@ impl Deliveries for Clients {
             ids: ordered.ids,
             watcher: WatcherId(u32::try_from(ordered.conn.0).unwrap_or(0)),
         };
-        let (xid, request) = (ordered.xid, &ordered.request);
-        read::serve(
-            state,
-            &mut self.watches,
-            reader,
-            xid,
-            request,
-            &mut self.out,
-        );
+        let (xid, watches, out) = (ordered.xid, &mut self.watches, &mut self.out);
+        if let request::Request::SetWatches(lists) = &ordered.request {
+            let (zxid, now) = (state.last_zxid(), WallTime::default());
+            read::serve_set_watches(state, watches, reader, (xid, lists), zxid, now, out);
+        } else {
+            read::serve(state, watches, reader, xid, &ordered.request, out);
+        }
         self.answered(ordered.conn, xid);
     }
 

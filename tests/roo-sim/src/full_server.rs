@@ -102,10 +102,12 @@ impl Conn {
         reader: Reader<'_>,
         xid: i32,
         request: &Request<'_>,
+        wall: WallTime,
     ) -> Vec<u8> {
         let mut out = Vec::new();
         if let Request::SetWatches(again) = request {
-            read::serve_set_watches(state, watches, reader, xid, again, self.last_zxid, &mut out);
+            let zxid = self.last_zxid;
+            read::serve_set_watches(state, watches, reader, (xid, again), zxid, wall, &mut out);
         } else {
             read::serve(state, watches, reader, xid, request, &mut out);
         }
@@ -175,6 +177,8 @@ pub fn rebuild(
     let rules = Rules {
         // Small, so that changes are evicted.
         change_buffer_bytes: 32 * 1024,
+        // Changes expire when a wall clock jumps.
+        change_buffer_age_ms: 3_600_000,
         ..Rules::default()
     };
     let mut state =
@@ -277,7 +281,8 @@ impl FullServer {
         let mut effects = std::mem::take(&mut self.effects);
         self.replica.start(now, &mut effects);
         self.effects = effects;
-        self.settle(now, acts);
+        // Only reads need the wall clock, and no client is connected yet.
+        self.settle(now, WallTime::default(), acts);
     }
 
     /// When the server needs [`Event::DeadlineReached`].
@@ -313,7 +318,7 @@ impl FullServer {
         }
         self.replica.end_batch(&self.state, &mut effects);
         self.effects = effects;
-        self.settle(now, acts);
+        self.settle(now, wall, acts);
         if self.replica.lease() != lease {
             let waiting = self
                 .conns
@@ -328,7 +333,7 @@ impl FullServer {
 
     /// Executes the replica's effects and applies committed transactions until nothing is left, or
     /// the commit pauses.
-    fn settle(&mut self, now: Time, acts: &mut Vec<Action>) {
+    fn settle(&mut self, now: Time, wall: WallTime, acts: &mut Vec<Action>) {
         self.resume_at = None;
         loop {
             let effects = std::mem::take(&mut self.effects);
@@ -348,6 +353,7 @@ impl FullServer {
                 changes: Vec::new(),
                 digest: None,
                 checks_digests: self.checks_digests,
+                wall,
                 begin,
                 applied: 0,
             };
@@ -551,6 +557,7 @@ struct Sink<'a> {
     changes: Vec<NodeChange>,
     digest: Option<u64>,
     checks_digests: bool,
+    wall: WallTime,
     /// Where in `acts` the actions of the current transaction begin.
     begin: usize,
     applied: usize,
@@ -610,7 +617,14 @@ impl Deliveries for Sink<'_> {
             ids: ordered.ids,
             watcher: watcher(conn),
         };
-        let out = known.read(state, self.watches, reader, ordered.xid, &ordered.request);
+        let out = known.read(
+            state,
+            self.watches,
+            reader,
+            ordered.xid,
+            &ordered.request,
+            self.wall,
+        );
         self.acts.push(Action::ToClient(conn, out));
     }
 

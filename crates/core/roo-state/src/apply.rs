@@ -60,7 +60,6 @@ impl State {
     ) -> AppliedTxn {
         self.tree.acls.sweep();
         let session = SessionId(header.client_id);
-        let record_bytes = txn.size_bound();
         let applied = match txn {
             Txn::CreateSession { timeout_ms } => {
                 self.sessions.insert(session, timeout_ms);
@@ -80,7 +79,7 @@ impl State {
             },
         };
         self.advance(header.zxid);
-        self.record_fingerprint(header.zxid, header.time, record_bytes);
+        self.record_fingerprint(header.zxid, header.time);
         applied
     }
 

@@ -5,7 +5,7 @@ use core::ops::Range;
 
 use roo_proto::acl::{self, Acl, Id, PERM_ADMIN, PERM_READ};
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{SessionId, Zxid};
+use roo_proto::ids::{SessionId, WallTime, Zxid};
 use roo_proto::jute;
 use roo_proto::keeper::KeeperOp;
 use roo_proto::op_code;
@@ -47,15 +47,14 @@ pub fn serve_set_watches(
     state: &State,
     watches: &mut WatchTable,
     reader: Reader<'_>,
-    xid: i32,
-    request: &SetWatches<'_>,
+    (xid, request): (i32, &SetWatches<'_>),
     client_zxid: Zxid,
+    now: WallTime,
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    let mut registration = Registration::new(usize::MAX);
-    registration.loads_segments = false;
+    let mut registration = Registration::new(usize::MAX, now);
     let code = loop {
-        match registration.advance(state, watches, reader, request, &mut |_, _| None, out) {
+        match registration.advance(state, watches, reader, request, out) {
             Ok(true) => {}
             done => break done.err().unwrap_or(ErrorCode::OK),
         }
@@ -69,8 +68,8 @@ pub fn serve_set_watches(
     code
 }
 
-/// Executes a read request and appends the reply to `out`. For setWatches, the events that the
-/// client has missed come first. Returns UNIMPLEMENTED for other requests.
+/// Executes a read request and appends the reply to `out`. Returns UNIMPLEMENTED for other requests,
+/// including setWatches, which needs [`serve_set_watches`] or a [`Registration`].
 pub fn serve(
     state: &State,
     watches: &mut WatchTable,
@@ -79,11 +78,6 @@ pub fn serve(
     request: &Request<'_>,
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    if let Request::SetWatches(watch_lists) = request {
-        // Earlier replies may have had any zxid up to the state's.
-        let client_zxid = state.last_zxid();
-        return serve_set_watches(state, watches, reader, xid, watch_lists, client_zxid, out);
-    }
     let xid = if matches!(request, Request::Ping) {
         reply::XID_PING
     } else {
@@ -202,8 +196,9 @@ impl ReadContext<'_> {
                     return Err(ErrorCode::NO_WATCHER.into());
                 }
             }
-            Request::Ping | Request::SetWatches(_) => {}
-            Request::Create(_)
+            Request::Ping => {}
+            Request::SetWatches(_)
+            | Request::Create(_)
             | Request::Delete { .. }
             | Request::DeleteContainer { .. }
             | Request::SetData { .. }

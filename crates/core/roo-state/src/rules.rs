@@ -22,8 +22,8 @@ pub struct Rules {
     pub reads: ReadLimits,
     /// The memory for the buffer of recent changes in bytes; 0 disables the buffer.
     pub change_buffer_bytes: usize,
-    /// Further memory in bytes for changes that wait to be saved; 0 if none are saved.
-    pub change_backlog_bytes: usize,
+    /// The age in ms after which the buffer's changes aren't served.
+    pub change_buffer_age_ms: u64,
 }
 
 impl Default for Rules {
@@ -37,7 +37,7 @@ impl Default for Rules {
             any_sasl_user: None,
             reads: ReadLimits::DEFAULT,
             change_buffer_bytes: 0,
-            change_backlog_bytes: 0,
+            change_buffer_age_ms: u64::MAX,
         }
     }
 }

@@ -191,29 +191,19 @@ impl State {
     /// buffer in clients' resume tokens, and should be random.
     pub fn start_change_buffer(&mut self, after: Zxid, id: u64) {
         self.change_buffer = ChangeBuffer::new(&self.rules, after.max(self.last_zxid), id);
-        self.record_fingerprint(self.last_zxid, UNKNOWN_TIME, 0);
+        self.record_fingerprint(self.last_zxid, UNKNOWN_TIME);
     }
 
     /// Records the fingerprint of the current tree, which is the result of the transaction `zxid`.
-    pub(crate) fn record_fingerprint(&mut self, zxid: Zxid, time: i64, record_bytes: usize) {
+    pub(crate) fn record_fingerprint(&mut self, zxid: Zxid, time: i64) {
         self.change_buffer
-            .end_transaction(zxid, time, self.tree.stat_hash, record_bytes);
+            .end_transaction(zxid, time, self.tree.stat_hash);
     }
 
     /// The latest changes.
     #[must_use]
     pub const fn change_buffer(&self) -> &ChangeBuffer {
         &self.change_buffer
-    }
-
-    /// The latest changes, for saving them.
-    pub const fn change_buffer_mut(&mut self) -> &mut ChangeBuffer {
-        &mut self.change_buffer
-    }
-
-    /// Lets all changes so far be saved. A snapshot needs that: a start only recomputes the changes after it.
-    pub fn seal_changes(&mut self) {
-        self.change_buffer.seal(self.last_zxid);
     }
 
     /// Updates the zxid after applying a transaction, and saves the digest every `DIGEST_INTERVAL`

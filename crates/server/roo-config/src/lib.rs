@@ -279,10 +279,8 @@ settings! {
         /// Memory in bytes for the latest changes, from which reconnecting clients get the events of
         /// their persistent watches, and from which the change feed is served. At most a
         /// twentieth of `memoryLimitBytes` is used. 0 turns both off.
-        "changeHistoryBytes" => change_history_bytes: usize = 4194304, within(0..=1 << 30);
-        /// Disk space for older changes, in `dataDir/changes`, such as `4G`. 0 keeps none.
-        "changeHistoryDiskBytes" => change_history_disk_bytes: u64 = 1073741824, size;
-        /// Age in ms at which those files are removed.
+        "changeHistoryBytes" => change_history_bytes: usize = 16777216, within(0..=1 << 30);
+        /// Age in ms after which a change is no longer replayed to watches or served in the change feed.
         "changeHistoryAgeMs" => change_history_age_ms: u64 = 3600000, within(1..);
         /// Subtrees whose limits for requests and watches are enforced. 0 means no limit.
         "maxTenantSubtrees" => max_tenant_subtrees: usize = 256, ceiling;

@@ -6,6 +6,7 @@ use roo_base::java_text::file_timestamp;
 use roo_proto::ids::WallTime;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
+use roo_store::obsolete_files;
 use roo_store::replaced_files::{self, ReplacedFiles, lost_names};
 
 /// How long files replaced by a leader's history are kept even on a full disk, so that operators
@@ -22,12 +23,15 @@ pub struct PurgePolicy {
     pub is_configured: bool,
 }
 
-/// Makes room on a full disk: removes the change history, and files that a leader's history replaced
-/// more than a day ago.
-pub fn make_room(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
-    if let Err(error) = roo_store::change_files::remove_all(disk, dir.root()) {
-        tracing::warn!(%error, "cannot remove the change history");
+/// Removes the directories that only version 0.4.0 used. A failure doesn't stop the start.
+pub(crate) fn remove_obsolete_files(disk: &dyn Disk, dir: &DataDir) {
+    if let Some(error) = obsolete_files::remove(disk, dir.root()).first() {
+        tracing::warn!(%error, "cannot remove unused files of version 0.4.0; delete them by hand");
     }
+}
+
+/// Makes room on a full disk: removes the files that a leader's history replaced more than a day ago.
+pub fn make_room(disk: &dyn Disk, dir: &DataDir, now: WallTime) {
     let before = now.0.saturating_sub(REPLACED_RETENTION_MS);
     for path in replaced_files::remove_before(disk, dir, &file_timestamp(WallTime(before))) {
         tracing::warn!(

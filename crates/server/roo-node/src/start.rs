@@ -29,7 +29,7 @@ use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
-use crate::cleanup::{log_lost_writes, log_replaced_files, make_room};
+use crate::cleanup::{log_lost_writes, log_replaced_files, make_room, remove_obsolete_files};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;
@@ -253,11 +253,12 @@ impl LoadedNode {
         }
     }
 
-    /// Checks for free space, and records this start in `roo.meta`.
+    /// Removes obsolete files, checks for free space, and records this start in `roo.meta`.
     ///
     /// # Errors
     /// If the disk fails in another way than by being full.
     pub fn finish(self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
+        remove_obsolete_files(self.disk.as_ref(), &self.dir);
         let has_disk_space = self.make_disk_space()?;
         let Self {
             disk,

@@ -64,7 +64,6 @@ use crate::shared::snapshot_publisher::SnapshotPublisher;
 use crate::shared::{EnsembleView, Shared};
 pub use crate::start_error::StartError;
 use crate::storage::backup::BackupThread;
-use crate::storage::change_thread::ChangeThread;
 use crate::storage::host::ServerHost;
 use crate::storage::purge::Purge;
 use crate::storage::scrub_thread::ScrubThread;
@@ -223,9 +222,6 @@ impl BoundServer {
             sync_timer: Arc::new(SyncTimer::new(clock)),
             disk_usage: DiskUsageCache::default(),
             scrub: Arc::default(),
-            segments: Arc::default(),
-            log_index: Arc::default(),
-            keeps_history_logs: Arc::default(),
             salvage: Arc::default(),
             has_digest_mismatch: false.into(),
             session_secrets: passwords.secrets,
@@ -381,7 +377,6 @@ impl RunningServer {
             crate::shared::save_cluster_id(&self.shared.ensemble.cluster_id);
         }
         self.shared.clients.stop();
-        self.shared.segments.wake();
         drop(self.certificates);
         drop(self.housekeeping);
         drop(self.key_exchange);
@@ -651,8 +646,6 @@ impl Starter {
         storage: &Arc<Storage>,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<JoinHandle<()>> {
-        let changes = ChangeThread::new(self.shared.storage_context(), &self.config);
-        threads.push(spawn("changes", move || changes.run())?);
         if let Some(filler) = storage.filler().filter(|_| self.node.has_disk_space) {
             threads.push(spawn("filler", filler)?);
         }

@@ -8,7 +8,6 @@
 //! - `removals`: ended sessions and recursive deletes, on their way to the event log
 //! - `session_secrets`: what session passwords are derived from
 //! - [`local`][]: connections inside the process
-//! - `segment_cache`: past changes that were read from the disk
 //! - [`peer_table`][]: what is known about the other servers
 //! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
 //!   backup and scrub threads
@@ -24,13 +23,11 @@ pub(crate) mod inbox;
 pub mod io_handle;
 pub(crate) mod large_writes;
 pub mod local;
-pub(crate) mod log_index;
 pub mod peer_table;
 pub mod recent_disconnects;
 pub(crate) mod removals;
 pub mod sampler;
 pub(crate) mod scrub_state;
-pub(crate) mod segment_cache;
 pub(crate) mod session_secrets;
 pub(crate) mod snapshot_publisher;
 pub mod storage_context;
@@ -72,7 +69,6 @@ use self::clients::Clients;
 use self::inbox::Inbox;
 use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
-use self::segment_cache::SegmentCache;
 use self::session_secrets::SessionSecrets;
 use self::snapshot_publisher::SnapshotPublisher;
 
@@ -91,10 +87,6 @@ pub struct Shared {
     pub sync_timer: Arc<SyncTimer>,
     pub(crate) disk_usage: DiskUsageCache,
     pub(crate) scrub: Arc<ScrubState>,
-    pub(crate) segments: Arc<SegmentCache>,
-    pub(crate) log_index: Arc<Mutex<log_index::LogIndex>>,
-    /// Whether the last purge may have kept logs only for the change history.
-    pub(crate) keeps_history_logs: Arc<AtomicBool>,
     /// The records that this server offers to others whose logs are damaged.
     pub(crate) salvage: Arc<salvage::Source>,
     /// See [`roo_replica::Replica::has_digest_mismatch`].

@@ -5,15 +5,12 @@
 //! - `storage_thread`: writes the log, and `filler_thread` prepares its next file
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
 //! - `snapshot_sender`: sends snapshots to learners; both read them through `snapshot_slices`
-//! - `change_thread`: keeps past changes on disk, for clients that have missed them
 //! - `host`: connects the storage worker of `roo-node` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
 //! - `backup`: uploads changes to a directory or object storage
 //! - [`disk_space`][]: warns of full disks
 
 pub(crate) mod backup;
-mod change_contents;
-pub(crate) mod change_thread;
 pub mod disk_space;
 mod filler_thread;
 pub(crate) mod host;
@@ -97,16 +94,6 @@ pub fn change_buffer_bytes(config: &ServerConfig) -> usize {
     config.change_history_bytes.min(max_bytes)
 }
 
-/// The memory for changes that wait for the disk; 0 if they aren't saved.
-pub(crate) fn change_backlog_bytes(config: &ServerConfig) -> usize {
-    let is_saved = config.change_history_disk_bytes > 0
-        && config.change_history_bytes > 0
-        && !config.is_temporary
-        && keeps_log(config);
-    let bytes = (config.memory.limit / 40).min(32 << 20) as usize;
-    if is_saved { bytes } else { 0 }
-}
-
 /// The memory that nodes and their ACLs may use.
 pub(crate) fn max_tree_bytes(config: &ServerConfig) -> u64 {
     config.memory.tree - change_buffer_bytes(config) as u64
@@ -133,7 +120,7 @@ pub fn load_settings(config: &ServerConfig) -> LoadSettings {
                 max_examined: config.keeper_max_examined,
             },
             change_buffer_bytes: change_buffer_bytes(config),
-            change_backlog_bytes: change_backlog_bytes(config),
+            change_buffer_age_ms: config.change_history_age_ms,
         },
         hash_seed: random(),
         max_record: config.max_record_bytes(),

@@ -241,8 +241,6 @@ counters! {
     limit connection_write_queue_max,
     /// Handshakes refused because of connection_throttle_tokens.
     limit connection_throttle_tokens,
-    /// Bytes written to the files of the change history.
-    own change_history_written_bytes,
     /// Time in microseconds for which reads were blocked while writes were applied.
     own write_lock_microseconds,
     /// Reconnections and requests for the change feed that needed changes which the history lacks.

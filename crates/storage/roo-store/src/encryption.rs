@@ -49,13 +49,11 @@ pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 pub(crate) enum Content {
     Log,
     Snapshot,
-    Changes,
 }
 
 impl Content {
     const fn label(self) -> &'static [u8] {
         match self {
-            Self::Changes => b"RooKeeper changes",
             Self::Log => b"RooKeeper log",
             Self::Snapshot => b"RooKeeper snapshot",
         }

@@ -4,7 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::keys::KeyId;
@@ -101,18 +100,6 @@ impl StoreError {
     #[must_use]
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. })
-    }
-
-    /// Whether the process lacks descriptors or memory, which says nothing about the file.
-    #[must_use]
-    pub fn is_lack_of_resources(&self) -> bool {
-        let Self::Io { source, .. } = self else {
-            return false;
-        };
-        matches!(
-            Errno::from_io_error(source),
-            Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
-        )
     }
 
     /// Whether a file is damaged, or the device or the file system reports that it can't read it.

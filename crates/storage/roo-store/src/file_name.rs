@@ -88,7 +88,7 @@ fn parse_log_name(name: &str) -> Option<Zxid> {
 }
 
 /// Returns the zxid, the compression, and whether the name ends in `.tmp`.
-fn parse_snapshot_name(name: &str) -> Option<(Zxid, Compression, bool)> {
+pub(crate) fn parse_snapshot_name(name: &str) -> Option<(Zxid, Compression, bool)> {
     let rest = name.strip_prefix("snapshot.")?;
     let (digits, extension) = rest.split_once('.').unwrap_or((rest, ""));
     let (compression, temporary) = match extension {

@@ -19,20 +19,19 @@
 //!   directories that keep them
 //! - [`salvage`][]: rebuilding a damaged log from the records of all servers
 //! - [`history`][]: reading the log for another server
-//! - [`change_files`][]: past changes, for clients that have missed them
 //! - [`epoch_file`][]: the accepted and the current epoch
 //! - [`ensemble_file`][]: the ensemble in which this server last served
 //! - [`meta`][]: `roo.meta`, with the cluster id and that ensemble; `metadata_file`: what it has in
 //!   common with `roo.state`
 //! - [`log_location`][]: which directories belong together
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
+//! - [`obsolete_files`][]: removing directories of version 0.4.0
 //! - [`small_file`][]: replacing small files atomically
 //! - [`mailbox`][]: messages from `roo recover`; [`retirement`]: emptying a directory for it
 //! - `aligned_buffer`: memory for direct I/O
 //! - [`error`][]: the errors; [`injected_bugs`][]: bugs that the simulator must find
 
 mod aligned_buffer;
-pub mod change_files;
 pub mod data_dir;
 pub mod disk;
 pub mod encryption;
@@ -50,6 +49,7 @@ pub mod log_location;
 pub mod mailbox;
 pub mod meta;
 mod metadata_file;
+pub mod obsolete_files;
 pub mod overlay_disk;
 pub mod predecessors;
 pub mod recovery;

@@ -17,18 +17,7 @@ pub(crate) mod sealing;
 pub mod truncate;
 pub mod writer;
 
-use roo_proto::ids::Zxid;
-
 pub use self::sealing::WholeLog;
-
-/// A place between two records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogOffset {
-    /// The zxid in the name of the file.
-    pub file: Zxid,
-    /// In bytes from the beginning of the file.
-    pub offset: u64,
-}
 
 pub(crate) const MAGIC: [u8; 4] = *b"ZKLG";
 /// The format's version; written but never checked, as in Apache.

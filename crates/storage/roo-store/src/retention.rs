@@ -20,15 +20,13 @@ pub struct Exemptions {
     /// Keep all files whose names contain a zxid up to this one.
     pub upto: Option<Zxid>,
     /// Keep logs that haven't been backed up yet.
-    pub unsaved: Option<NeededLogs>,
-    /// Keep logs with values of the change history.
-    pub history: Option<NeededLogs>,
+    pub unsaved: Option<UnsavedLogs>,
 }
 
-/// Old logs that are still needed, although no snapshot needs them.
+/// Old logs that no snapshot needs, but that the backup hasn't saved yet.
 #[derive(Clone, Copy, Debug)]
-pub struct NeededLogs {
-    /// The records after this zxid are needed.
+pub struct UnsavedLogs {
+    /// The records after this zxid aren't saved.
     pub after: Zxid,
     /// How many bytes of old logs may be kept. The oldest ones are removed first.
     pub max_bytes: u64,
@@ -61,9 +59,6 @@ pub fn purge(
         Some(unsaved) => count_removable_logs(disk, &logs, kept.log, unsaved),
         None => (logs.len(), logs.len()),
     };
-    let removable = exemptions.history.map_or(removable, |it| {
-        removable.min(count_removable_logs(disk, &logs, kept.log, it).1)
-    });
     let first_unsaved = logs.get(saved).map(|log| log.zxid);
     let old_logs = logs.partition_point(|log| log.zxid < kept.log);
     // `logs` is sorted oldest first, so the exempt logs are a prefix of it.
@@ -93,27 +88,27 @@ fn end_of_detectable_gap(logs: &[LogFile], exempt: usize, mut end: usize) -> usi
     end
 }
 
-/// Of the logs before the one that begins at `first_kept`, returns how many aren't needed, and how many
+/// Of the logs before the one that begins at `first_kept`, returns how many are saved, and how many
 /// may be removed. Both are counted from the oldest log.
 fn count_removable_logs(
     disk: &dyn Disk,
     logs: &[LogFile],
     first_kept: Zxid,
-    needed: NeededLogs,
+    unsaved: UnsavedLogs,
 ) -> (usize, usize) {
     let old = logs.partition_point(|log| log.zxid < first_kept);
     // A log ends where the next one begins.
-    let is_obsolete = |index: usize| {
+    let is_saved = |index: usize| {
         let next = logs.get(index + 1);
-        next.is_some_and(|next| next.zxid <= needed.after.next())
+        next.is_some_and(|next| next.zxid <= unsaved.after.next())
     };
-    let obsolete = (0..old).take_while(|index| is_obsolete(*index)).count();
+    let saved = (0..old).take_while(|index| is_saved(*index)).count();
     let mut bytes = 0_u64;
-    let kept = logs[obsolete..old].iter().rev().take_while(|log| {
+    let kept = logs[saved..old].iter().rev().take_while(|log| {
         bytes = bytes.saturating_add(disk.allocated_bytes(&log.path).unwrap_or(log.len));
-        bytes <= needed.max_bytes
+        bytes <= unsaved.max_bytes
     });
-    (obsolete, old - kept.count())
+    (saved, old - kept.count())
 }
 
 fn remove(disk: &dyn Disk, dir: &DataDir, old: Vec<PathBuf>) -> Result<Vec<PathBuf>, StoreError> {
@@ -286,7 +281,7 @@ mod tests {
                 &SimDisk::default(),
                 &logs,
                 Zxid(41),
-                NeededLogs { after, max_bytes },
+                UnsavedLogs { after, max_bytes },
             )
         };
         assert_eq!(removable(0, 1000), (0, 0));

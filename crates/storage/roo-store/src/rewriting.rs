@@ -67,7 +67,6 @@ fn with_replaced(disk: &dyn Disk, dirs: &[PathBuf]) -> Vec<PathBuf> {
 /// # Errors
 /// If a file is damaged, its key is missing, or a disk operation fails. That file is unchanged.
 pub fn rewrite(disk: &dyn Disk, dir: &DataDir) -> Result<Vec<PathBuf>, StoreError> {
-    crate::change_files::remove_all(disk, dir.root())?;
     rewrite_all(disk, dir).map_err(with_advice)
 }
 

@@ -61,7 +61,6 @@ keys:
   directIo: {expected: 'yes or no', pattern: '^((?i)yes|no)$'}
   maxInFlightPerConnection: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   changeHistoryBytes: {expected: 'a whole number from 0 to 1073741824', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 1073741824}
-  changeHistoryDiskBytes: {}
   changeHistoryAgeMs: {expected: 'a whole number, at least 1', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 1}
   maxTenantSubtrees: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   memoryLimitBytes: {}

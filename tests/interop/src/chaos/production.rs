@@ -25,14 +25,13 @@ use crate::network::Network;
 const SECURE_PORT: u16 = 2281;
 
 /// Timeouts keep their defaults. Certificates, snapshots and scrubbing are renewed or repeated often.
-const SETTINGS: [&str; 11] = [
+const SETTINGS: [&str; 10] = [
     "maxSessionTimeout=60000",
     "maxClientCnxns=0",
     "4lw.commands.whitelist=*",
     "snapCount=2000",
     "scrub.intervalMs=20000",
     "scrub.bytesPerSecond=100000000",
-    "changeHistoryDiskBytes=200000000",
     "pki.lifetimeMs=600000",
     "enforceQuota=true",
     "admin.serverAddress=0.0.0.0",

@@ -2,7 +2,6 @@
 //! without a change, and each event must come before the reply that shows the change.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use roo_proto::feed::{self, FeedReply, FeedRequest, Status};
@@ -21,9 +20,6 @@ const PERSISTENT_RECURSIVE: i32 = 1;
 
 /// A server's history holds more transactions than this, even in a long run.
 const MIN_HISTORY: i64 = 500;
-
-/// A replay gives up on the history's files after 2 s, which begin just before the next request.
-const REPLAY_TIMEOUT: Duration = Duration::from_millis(1900);
 
 fn version_of(session: &mut Session, read: &[u8]) -> Result<i32> {
     Ok(data_of(session, read)?.1.version)
@@ -126,8 +122,7 @@ pub(super) fn watch_all(context: &Context, _name: &str, mut random: Random) -> R
         let events = std::mem::take(&mut session.events);
         if session.connections != connection {
             connection = session.connections;
-            let was_in_time = session.last_contact.elapsed() < REPLAY_TIMEOUT;
-            if was_in_time && has_history(context, &mut session, last_zxid)? {
+            if has_history(context, &mut session, last_zxid)? {
                 replayed.extend(known.keys().cloned());
                 context.ledger.count_replay();
             } else {

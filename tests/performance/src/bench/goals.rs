@@ -82,15 +82,13 @@ pub(super) const RSS_PER_WATCH: &str = "memory per watch, bytes";
 pub(super) const CPU_PER_CHANGE: &str = "server CPU time per change, us";
 pub(super) const P50_OF_8: &str = "p50 with 8 x 1 / p50 with 1 x 1";
 pub(super) const P50_OF_50: &str = "p50 with 50 x 1 / p50 with 1 x 1";
-pub(super) const DISK_BYTES: &str = "bytes to disk per set, without the change history";
-pub(super) const HISTORY_BYTES: &str = "bytes of change history per set";
+pub(super) const DISK_BYTES: &str = "bytes to disk per set";
 pub(super) const WRITE_P99: &str = "a bystander's write, p99, ms";
 pub(super) const READ_P99: &str = "a bystander's read, p99, ms";
 pub(super) const CHANGES: &str = "changes that get through, %";
 pub(super) const UP_TO_DATE: &str = "seconds until every watcher is up to date";
 pub(super) const SESSIONS_LOST: &str = "sessions lost";
 pub(super) const QUORUM_PART: &str = "reads per second, readMode=quorum / local";
-pub(super) const HISTORY_PART: &str = "writes per second, with a history on disk / without";
 pub(super) const BACKUP_PART: &str = "writes per second, with a continuous backup / without";
 pub(super) const METRICS_PART: &str = "writes per second, metrics fetched every second / not";
 pub(super) const WRITE_GAP_MEDIAN: &str = "ms without an acknowledged write, median";
@@ -212,9 +210,7 @@ pub(super) const GOALS: &[Goal] = &[
     goal("volumes-50x1", "the same, compared with the floor on one volume", RATE, Floor, AtLeast(0.7)),
     goal("volumes-random", "three servers on volumes: 1,000 sets a second at random times", P99, Itself, AtMost(8000.0)),
     goal("volumes-random", "the same, compared with the floor on one volume", P99, Floor, AtMost(2.0)),
-    goal("volumes-history", "three servers on volumes: set, 50 x 1", HISTORY_PART, Itself, AtLeast(0.95)),
     goal("disk-bytes", "1,000,000 znodes of production shape: set of 100 B", DISK_BYTES, Itself, AtMost(900.0)),
-    goal("disk-bytes", "1,000,000 znodes of production shape: set of 100 B", HISTORY_BYTES, Itself, AtMost(280.0)),
     goal("cloud-read90-50x10", "three servers, syncs of 2 ms: 90 % get, 10 % set, 50 x 10", RATE, Apache, AtLeast(3.0)),
     goal("cloud-set-50x10", "three servers, syncs of 2 ms: set, 50 x 10", RATE, Apache, AtLeast(3.0)),
     goal("cloud-set-8x1", "three servers, syncs of 2 ms: set, 8 x 1", P50, Apache, AtMost(1.0)),

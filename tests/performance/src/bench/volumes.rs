@@ -4,10 +4,9 @@
 use std::fs;
 
 use anyhow::{Context as _, Result};
-use roo_testkit::servers::value_of;
 
 use super::figures::Figures;
-use super::goals::{DISK_BYTES, HISTORY_BYTES, HISTORY_PART};
+use super::goals::DISK_BYTES;
 use super::hardware::Hardware;
 use super::servers::{Kind, Server};
 use super::{Run, load, streams};
@@ -20,9 +19,9 @@ const LOADS: [(&str, &str, f64); 2] = [
 
 pub(super) const ROWS: &[&str] = &[LOADS[0].0, LOADS[1].0];
 
-fn start_warm(run: &Run<'_>, kind: Kind, settings: &[&str]) -> Result<Server> {
+fn start_warm(run: &Run<'_>, kind: Kind) -> Result<Server> {
     let count = if kind == Kind::Floor { 1 } else { 3 };
-    let server = Server::start_on(Hardware::VOLUMES, run.args, kind, count, settings)?;
+    let server = Server::start_on(Hardware::VOLUMES, run.args, kind, count, &[])?;
     streams::warm_up_compiler(run, &server)?;
     // A server adapts its files to the load.
     load::run(
@@ -33,20 +32,8 @@ fn start_warm(run: &Run<'_>, kind: Kind, settings: &[&str]) -> Result<Server> {
     Ok(server)
 }
 
-/// Compares the first load with and without the files of the change history.
-pub(super) fn history(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
-    let (_, options, length) = LOADS[0];
-    let options = format!("write {options} -t {}", length * run.args.seconds);
-    let rate = |settings| {
-        load::run(run.args, &start_warm(run, kind, settings)?, &options)?.field("/per_second")
-    };
-    let ratio = rate(&[])? / rate(&["changeHistoryDiskBytes=0"])?;
-    figures.add("volumes-history", kind, HISTORY_PART, ratio);
-    Ok(())
-}
-
 pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
-    let server = start_warm(run, kind, &[])?;
+    let server = start_warm(run, kind)?;
     for (row, options, length) in LOADS.into_iter().filter(|it| run.wants(it.0)) {
         let options = format!("write {options} -t {}", length * run.args.seconds);
         load::run(run.args, &server, &options)?.record(row, kind, figures)?;
@@ -70,23 +57,19 @@ pub(super) fn disk_bytes(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Re
             ""
         ))
     };
-    let written = || -> Result<[f64; 2]> {
+    let written = || -> Result<f64> {
         let io = fs::read_to_string(format!("/proc/{}/io", server.pids()))?;
         let all = io
             .lines()
             .find_map(|it| it.strip_prefix("write_bytes: "))
             .context("no write_bytes")?;
-        let metrics = server.cluster[0].running()?.word("mntr")?;
-        let history = value_of(&metrics, "zk_roo_change_history_written_bytes")?;
-        Ok([all.parse()?, history.parse()?])
+        Ok(all.parse()?)
     };
     sets(znodes / 2)?;
     // This spans about three snapshots.
     let (before, count) = (written()?, 3 * znodes);
     sets(count)?.record("disk-bytes", kind, figures)?;
-    let after = written()?;
-    let [all, history] = [0, 1].map(|it| (after[it] - before[it]) / f64::from(count));
-    figures.add("disk-bytes", kind, DISK_BYTES, all - history);
-    figures.add("disk-bytes", kind, HISTORY_BYTES, history);
+    let per_set = (written()? - before) / f64::from(count);
+    figures.add("disk-bytes", kind, DISK_BYTES, per_set);
     Ok(())
 }

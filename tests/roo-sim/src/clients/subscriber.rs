@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use roo_proto::feed::{FeedReply, FeedRequest, Status};
-use roo_proto::ids::Zxid;
+use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::path;
 use roo_proto::reply::decode::{self, ReplyHeader};
 use roo_proto::request::SetWatches;
@@ -59,6 +59,7 @@ impl Subscriber {
         at: usize,
         conn: ConnId,
         server: &mut FullServer,
+        wall: WallTime,
         oracle: &Oracle,
     ) -> Result<(), String> {
         let (last, is_recursive) = (server.state.last_zxid(), at.is_multiple_of(2));
@@ -79,15 +80,14 @@ impl Subscriber {
             } else {
                 again.persistent.extend(WATCHED.map(Into::into));
             }
-            let history = server.state.change_buffer();
-            let mut paths = again.persistent.iter().chain(&again.persistent_recursive);
-            may_lack = paths.any(|path| !history.is_complete(path, self.seen));
             self.checked = if self.seen > Zxid::ZERO {
                 self.seen
             } else {
                 last
             };
-            server.subscribers.set(&server.state, at, conn, again);
+            may_lack = server
+                .subscribers
+                .set(&server.state, at, conn, &again, wall);
         }
         let bytes = server.subscribers.take_events(at);
         let events = frames(&bytes).filter_map(|frame| {
@@ -117,7 +117,7 @@ impl Subscriber {
     }
 
     /// Asks for the next changes, and checks those of complete transactions.
-    fn follow(&mut self, state: &State, oracle: &Oracle) -> Result<(), String> {
+    fn follow(&mut self, state: &State, wall: WallTime, oracle: &Oracle) -> Result<(), String> {
         let request = FeedRequest {
             path: "/".into(),
             after: self.position,
@@ -137,7 +137,7 @@ impl Subscriber {
             &[],
             1,
             frame.get(12..).unwrap_or_default(),
-            &mut |_, _| None,
+            wall,
             &mut out,
         );
         let reply = FeedReply::decode(out.get(20..).unwrap_or_default());
@@ -193,8 +193,12 @@ impl World {
         let Some(conn) = client.conn.filter(|_| is_due && client.is_connected) else {
             return;
         };
-        let known = self.conns.get(&conn);
-        let Some(server) = known.and_then(|known| self.servers[known.server].full_server()) else {
+        let Some(index) = self.conns.get(&conn).map(|known| known.server) else {
+            return;
+        };
+        let wall = self.wall_of(index);
+        let subscriber = &mut self.clients[at].subscriber;
+        let Some(server) = self.servers[index].full_server() else {
             return;
         };
         let (last, role) = (server.state.last_zxid(), server.replica.role());
@@ -205,8 +209,10 @@ impl World {
         if !is_ready {
             return;
         }
-        let watched = subscriber.watch(at, conn, server, &self.oracle);
-        if let Err(what) = watched.and_then(|()| subscriber.follow(&server.state, &self.oracle)) {
+        let watched = subscriber.watch(at, conn, server, wall, &self.oracle);
+        if let Err(what) =
+            watched.and_then(|()| subscriber.follow(&server.state, wall, &self.oracle))
+        {
             self.break_rule("clients", format!("the subscriber of client {at}: {what}"));
         }
     }

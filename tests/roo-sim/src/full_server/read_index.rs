@@ -44,7 +44,7 @@ impl FullServer {
         }
         let mut served = 0;
         while let Some(packet) = self.conns.get_mut(&conn).and_then(|c| c.input.pop_front()) {
-            match self.serve(now, conn, &packet, served + 1, acts) {
+            match self.serve(now, wall, conn, &packet, served + 1, acts) {
                 Disposition::Waits => {
                     if let Some(known) = self.conns.get_mut(&conn) {
                         known.input.push_front(packet);
@@ -68,6 +68,7 @@ impl FullServer {
     fn serve(
         &mut self,
         now: Time,
+        wall: WallTime,
         conn: ConnId,
         packet: &[u8],
         end: usize,
@@ -111,7 +112,7 @@ impl FullServer {
                 ids: &self.ids,
                 watcher: watcher(conn),
             };
-            out = known.read(&self.state, &mut self.watches, reader, xid, &request);
+            out = known.read(&self.state, &mut self.watches, reader, xid, &request, wall);
         }
         acts.push(Action::ToClient(conn, out));
         Disposition::Served

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use roo_proto::ids::{SessionId, Zxid};
+use roo_proto::ids::{SessionId, WallTime, Zxid};
 use roo_proto::reply;
-use roo_proto::request::{Request, SetWatches};
+use roo_proto::request::SetWatches;
 use roo_replica::event::ConnId;
-use roo_state::read::{self, Reader};
+use roo_state::read::{Reader, Registration};
 use roo_state::state::{Change, State};
 use roo_state::watch::{WatchTable, WatcherId};
 
@@ -23,18 +23,25 @@ fn watcher(client: usize) -> WatcherId {
 }
 
 impl Subscribers {
-    /// Serves the setWatches2 of a client's new connection.
-    pub fn set(&mut self, state: &State, client: usize, conn: ConnId, again: SetWatches<'_>) {
+    /// Serves the setWatches2 of a client's new connection. Returns whether the replay had a gap.
+    pub fn set(
+        &mut self,
+        state: &State,
+        client: usize,
+        conn: ConnId,
+        again: &SetWatches<'_>,
+        wall: WallTime,
+    ) -> bool {
         let reader = Reader {
             session: SessionId(0),
             ids: &[],
             watcher: watcher(client),
         };
         self.watches.remove_watcher(reader.watcher);
-        let (request, mut out) = (Request::SetWatches(again), Vec::new());
-        let xid = reply::XID_SET_WATCHES;
-        read::serve(state, &mut self.watches, reader, xid, &request, &mut out);
+        let (mut registration, mut out) = (Registration::new(usize::MAX, wall), Vec::new());
+        while registration.advance(state, &mut self.watches, reader, again, &mut out) == Ok(true) {}
         self.output.insert(reader.watcher, (conn, out));
+        registration.has_gap
     }
 
     /// Returns the output for a client since the last call.

@@ -49,6 +49,12 @@ impl World {
         self.execute_all(server, acts);
     }
 
+    /// A server's wall clock.
+    pub(crate) fn wall_of(&self, server: usize) -> WallTime {
+        let world_ms = (1_700_000_000_000 + self.now / 1000).cast_signed();
+        WallTime(world_ms + self.servers[server].wall_ahead_ms)
+    }
+
     /// Runs `work` on a full server, then executes the actions that it requests.
     pub(super) fn with_full_server(
         &mut self,
@@ -56,7 +62,7 @@ impl World {
         work: impl FnOnce(&mut FullServer, Time, WallTime, &mut Vec<Action>),
     ) {
         let now = self.servers[server].clock.time(self.now);
-        let wall = wall(self.now, self.servers[server].wall_ahead_ms);
+        let wall = self.wall_of(server);
         let mut acts = Vec::new();
         if let Some(full_server) = self.servers[server].full_server() {
             work(full_server, now, wall, &mut acts);
@@ -551,11 +557,6 @@ impl World {
     pub(super) const fn may_vote(&self, server: usize) -> bool {
         server < self.options.voters || self.options.is_changing()
     }
-}
-
-/// A server's wall clock.
-const fn wall(now: u64, ahead_ms: i64) -> WallTime {
-    WallTime((1_700_000_000_000 + now / 1000).cast_signed() + ahead_ms)
 }
 
 fn replica_event(event: Event) -> ReplicaEvent {

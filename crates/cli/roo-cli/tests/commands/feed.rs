@@ -1,14 +1,15 @@
 //! `roo watch --list` and `--since`.
 
 use roo_testkit::random::Random;
+use roo_testkit::servers::metric_of;
 use roo_testkit::session::Session;
-use roo_testkit::wait::await_true;
 use roo_testkit::wire::{Encoder, op};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::support::ensemble::Ensemble;
-use crate::support::process::{Server, server_command, standalone};
-use crate::support::{Background, Fixture, Output, command};
+use crate::support::process::{Server, standalone};
+use crate::support::{Background, Fixture, Output, args, command};
 
 #[test]
 fn a_feed_continues_on_other_servers_after_the_leader_is_killed() {
@@ -51,168 +52,59 @@ fn watch_says_why_there_is_no_feed() {
     output.assert_code(1).assert_err("changeHistoryBytes");
 }
 
-/// Makes `/a` and `/b`, and then changes `/a` more often than fits into memory or between two snapshots.
-fn with_long_history(settings: &str) -> (tempfile::TempDir, Server, i64) {
-    let (dir, server) = standalone(&format!(
-        "changeHistoryBytes=16000\nsnapCount=200\n{settings}"
-    ));
-    let mut session = server.session();
-    let since = session.create("/a", b"").unwrap();
-    session.create("/b", b"").unwrap();
-    for number in 0..500 {
-        session
-            .set("/a", format!("value {number:0200}").as_bytes())
-            .unwrap();
-    }
-    (dir, server, since)
-}
-
-fn follow(server: &Server, dir: &tempfile::TempDir, since: i64) -> Output {
-    let words = [
-        "watch",
-        "--value",
-        "--count",
-        "500",
-        "--since",
-        &format!("{since:#x}"),
-        "/a",
-    ];
+/// Runs `roo watch` until it has one change of `/a` after `since`.
+fn follow(server: &Server, dir: &TempDir, since: i64) -> Output {
+    let line = format!("watch --value --count 1 --since {since:#x} /a");
     Output::of(&mut command(
         &server.address.to_string(),
         dir.path(),
-        &words,
+        &args(&line),
     ))
 }
 
-#[test]
-fn feeds_and_replays_reach_back_beyond_memory_and_a_restart() {
-    let (dir, server, since) = with_long_history("");
-    server.stop();
-    let server = Server::start(server_command(dir.path()));
-    let output = follow(&server, &dir, since);
-    let values = output
-        .out
-        .lines()
-        .filter_map(|it| it.strip_prefix("value ")?.parse::<i32>().ok());
-    assert!(values.eq(0..500), "{}", output.err);
-
+/// A new session that has restored a recursive watch on `/a` from the zxid `since`.
+fn restore_watch(server: &Server, since: i64) -> Session {
     let mut session = Session::reconnecting(vec![server.address], 30_000, Random::new(1));
-    let watches = Encoder::new()
-        .long(since)
-        .int(0)
-        .int(0)
-        .int(0)
-        .int(0)
-        .int(1)
-        .text("/b");
+    let no_other_watches = Encoder::new().long(since).int(0).int(0).int(0).int(0);
+    let watches = no_other_watches.int(1).text("/a");
     session
         .call_ok("setWatches2", op::SET_WATCHES2, &watches.0)
         .unwrap();
-    assert_eq!(session.events.len(), 1);
-
-    server.stop();
-    std::fs::write(dir.path().join("data/changes/1.data"), "damaged").unwrap();
-    let server = Server::start(server_command(dir.path()));
-    follow(&server, &dir, since)
-        .assert_code(1)
-        .assert_err("--list");
+    session
 }
 
-#[test]
-fn large_values_are_written_once_and_their_logs_are_kept() {
-    let (dir, server) =
-        standalone("changeHistoryBytes=64000\nsnapCount=20\nautopurge.purgeInterval=10ms\n");
+/// Sets `/a` twice, and restarts the server. Also returns the zxids before and after these changes.
+fn restarted(settings: &str) -> (TempDir, Server, [i64; 2]) {
+    let (dir, server) = standalone(settings);
     let mut session = server.session();
     let since = session.create("/a", b"").unwrap();
-    let values = (0..500).map(|it| format!("value {it:0width$}", width = it * 7 % 2000));
-    for value in values.clone() {
-        session.set("/a", value.as_bytes()).unwrap();
-    }
-    let files = |name| std::fs::read_dir(dir.path().join(name)).unwrap().flatten();
-    let named = |prefix| {
-        files("data/version-2")
-            .filter(move |it| it.file_name().to_string_lossy().starts_with(prefix))
-    };
-    await_true("old snapshots are purged", || {
-        named("snapshot.").count() <= 3
-    });
+    session.set("/a", b"old password").unwrap();
+    let last = session.set("/a", b"new password").unwrap();
     server.stop();
-    let saved: u64 = files("data/changes")
-        .map(|it| it.metadata().unwrap().len())
-        .sum();
-    assert!(
-        saved < values.clone().map(|it| it.len() as u64).sum::<u64>() / 4,
-        "{saved}"
-    );
+    let server = Server::of(dir.path());
+    (dir, server, [since, last])
+}
 
-    let server = Server::start(server_command(dir.path()));
+#[test]
+fn a_restart_reads_the_latest_changes_from_the_log_again() {
+    let (dir, server, [since, _]) = restarted("");
+    follow(&server, &dir, since).assert_out("old password");
+    assert_eq!(restore_watch(&server, since).events.len(), 1);
+}
+
+#[test]
+fn a_restart_does_not_bring_back_expired_changes() {
+    let (dir, server, [since, last]) =
+        restarted("changeHistoryAgeMs=1\n4lw.commands.whitelist=mntr\n");
     let output = follow(&server, &dir, since);
-    assert!(
-        output
-            .out
-            .lines()
-            .filter(|it| it.starts_with("value "))
-            .eq(values),
-        "{}",
-        output.err
-    );
-    server.stop();
+    output.assert_code(1).assert_err("--list");
+    assert!(!output.out.contains("password"), "{}", output.out);
+    let gaps = || metric_of::<u64>(server.address, "roo_change_history").unwrap();
+    let before = gaps();
+    assert!(restore_watch(&server, since).events.is_empty());
+    assert_eq!(gaps(), before + 1);
 
-    let server = Server::start(server_command(dir.path()));
-    named("log.").for_each(|it| drop(std::fs::remove_file(it.path())));
-    follow(&server, &dir, since)
-        .assert_code(1)
-        .assert_err("--list");
-}
-
-#[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-fn a_feed_does_not_keep_the_log_that_it_skips_in_memory() {
-    let (dir, server) = standalone("changeHistoryBytes=400000\n");
-    let (mut session, long) = (server.session(), format!("/{:x<2000}", ""));
-    session.create(&long, b"").unwrap();
-    let since = session.create("/a", b"").unwrap();
-    let header = |op, is_last| {
-        [
-            Encoder::new().int(op).0,
-            vec![is_last],
-            Encoder::new().int(-1).0,
-        ]
-        .concat()
-    };
-    let check = [header(op::CHECK, 0), Encoder::new().text(&long).int(-1).0].concat();
-    let checks = [check.repeat(450), header(-1, 1)].concat();
-    for number in 0..500 {
-        session.set("/a", &[b'v'; 1000]).unwrap();
-        if number == 60 {
-            // 54 MB of log in the second segment, the first that refers to the log.
-            for _ in 0..60 {
-                session.call_ok("multi", op::MULTI, &checks).unwrap();
-            }
-        }
-    }
-    let peak = || {
-        roo_testkit::servers::status_of(server.id())
-            .unwrap()
-            .peak_resident_bytes
-    };
-    let before = peak();
-    follow(&server, &dir, since).assert_code(0);
-    assert!(
-        peak() < before + 30_000_000,
-        "{before} before, {} now",
-        peak()
-    );
-}
-
-#[test]
-fn the_history_on_disk_keeps_its_limits() {
-    for setting in ["changeHistoryDiskBytes=20000\n", "changeHistoryAgeMs=1\n"] {
-        let (dir, server, since) = with_long_history(setting);
-        await_true("old changes are gone", || {
-            follow(&server, &dir, since).code == Some(1)
-        });
-        server.stop();
-        assert!(!dir.path().join("data/changes/1.data").exists());
-    }
+    let mut up_to_date = restore_watch(&server, last);
+    up_to_date.set("/a", b"").unwrap();
+    assert_eq!((up_to_date.events.len(), gaps()), (1, before + 1));
 }

@@ -8,9 +8,9 @@ use crate::support::process::{Server, configured};
 use crate::support::{Output, args, command, copy};
 
 #[test]
-fn data_directories_of_version_0_4_0_open_with_their_history() {
+fn data_directories_of_version_0_4_0_open_and_lose_only_their_obsolete_files() {
     let key = format!("encryption.keyCommand=echo {:064}\n", 1);
-    for (name, settings, since) in [("member", "", "0x100000002"), ("encrypted", &key, "0x2")] {
+    for (name, settings) in [("member", ""), ("encrypted", &key)] {
         let dir = configured(settings);
         copy(
             &Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -18,6 +18,10 @@ fn data_directories_of_version_0_4_0_open_with_their_history() {
                 .join(name),
             &dir.path().join("data"),
         );
+        let obsolete = ["data/changes", "data/console-undo"].map(|it| dir.path().join(it));
+        std::fs::create_dir(&obsolete[1]).unwrap();
+        std::fs::write(obsolete[1].join("snapshot.1d"), "").unwrap();
+        assert!(obsolete.iter().all(|it| it.exists()));
         let server = Server::of(dir.path());
         let roo = |line: &str| {
             Output::of(&mut command(
@@ -27,15 +31,6 @@ fn data_directories_of_version_0_4_0_open_with_their_history() {
             ))
         };
         roo("get /app").assert_out(&format!("{:0300}", 29));
-        let changes = roo(&format!("watch --value --count 30 --since {since} /app"));
-        assert!(
-            changes
-                .out
-                .lines()
-                .filter_map(|it| it.parse::<i32>().ok())
-                .eq(0..30),
-            "{name}: {}",
-            changes.err
-        );
+        assert!(!obsolete.iter().any(|it| it.exists()), "{name}");
     }
 }

@@ -17,12 +17,7 @@ use crate::support::{Server, connect, create, put, setup, soon};
 const HISTORY_BYTES: usize = 64 * 1024;
 
 fn with_history(bytes: usize) -> Server {
-    Server::with(|config| {
-        (
-            config.change_history_bytes,
-            config.change_history_disk_bytes,
-        ) = (bytes, 0)
-    })
+    Server::with(|config| config.change_history_bytes = bytes)
 }
 
 /// Sets all nodes of `/s` to `round`, and replaces one, in one transaction.

@@ -1,5 +1,4 @@
-//! Finds out how the ACL of a path has changed since an entry of the change buffer. This index covers
-//! all segments, and is always in memory.
+//! Finds out how the ACL of a path has changed since an entry of the change buffer.
 
 use alloc::collections::BTreeMap;
 use core::hash::BuildHasher as _;

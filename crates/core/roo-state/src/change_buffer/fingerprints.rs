@@ -6,11 +6,9 @@
 //! from the replicated data, so all servers agree on them, even after a restart.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use roo_proto::feed::Fingerprint;
 use roo_proto::ids::Zxid;
-use roo_proto::jute::{self, Reader};
 
 /// Stands for the time of a snapshot's last transaction.
 pub(crate) const UNKNOWN_TIME: i64 = 0;
@@ -66,10 +64,6 @@ impl Fingerprints {
 
     /// The fingerprint of a zxid; `None` if it's too old, or if this history has skipped it.
     pub(crate) fn get(&self, zxid: Zxid) -> Option<Fingerprint> {
-        Some(self.values[self.index(zxid)?])
-    }
-
-    fn index(&self, zxid: Zxid) -> Option<usize> {
         let next_run = self.runs.partition_point(|run| run.0 <= zxid);
         let (start, first) = self.runs.get(next_run.checked_sub(1)?)?;
         let end = self.runs.get(next_run).map_or(self.end(), |run| run.1);
@@ -80,55 +74,7 @@ impl Fingerprints {
             _ => return None,
         };
         let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
-        (at < self.values.len()).then_some(at)
-    }
-
-    /// A copy of the fingerprints from `zxid` on.
-    pub(super) fn since(&self, zxid: Zxid) -> Self {
-        let index = self.index(zxid).unwrap_or(0);
-        let first = self.first + index as u64;
-        let first_run = self
-            .runs
-            .partition_point(|run| run.1 <= first)
-            .saturating_sub(1);
-        Self {
-            values: self.values.range(index..).copied().collect(),
-            first,
-            runs: self.runs.range(first_run..).copied().collect(),
-            ..Self::default()
-        }
-    }
-
-    /// In bytes.
-    pub(super) fn memory(&self) -> usize {
-        self.values.len() * size_of::<Fingerprint>()
-    }
-
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        jute::put_i64(out, self.first.cast_signed());
-        jute::put_count(out, self.runs.len());
-        for (zxid, number) in &self.runs {
-            jute::put_i64(out, zxid.0);
-            jute::put_i64(out, number.cast_signed());
-        }
-        jute::put_count(out, self.values.len());
-        self.values.iter().for_each(|it| it.encode(out));
-    }
-
-    pub(super) fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        let number = |r: &mut Reader<'_>| u64::try_from(r.i64().ok()?).ok();
-        let mut this = Self {
-            first: number(r)?,
-            ..Self::default()
-        };
-        for _ in 0..r.count(16).ok()?? {
-            this.runs.push_back((Zxid(r.i64().ok()?), number(r)?));
-        }
-        for _ in 0..r.count(8).ok()?? {
-            this.values
-                .push_back(Fingerprint(r.i64().ok()?.cast_unsigned()));
-        }
-        Some(this)
+        self.values.get(at).copied()
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn buckets(path: &[u8]) -> impl Iterator<Item = usize> {
 
 /// A set of buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subtrees(pub(super) [u64; ALL_BUCKETS / 64]);
+pub(crate) struct Subtrees([u64; ALL_BUCKETS / 64]);
 
 impl Subtrees {
     /// The buckets in which every change at or below `path` is.

@@ -1,5 +1,6 @@
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec;
 
 use roo_proto::acl::{Acl, Id, PERM_ALL};
@@ -15,7 +16,10 @@ use crate::state::State;
 use crate::testing::{READER, apply, create, node};
 use crate::watch::{Modes, WatchTable};
 
-mod saved;
+mod age;
+
+/// The time of the transactions of [`apply`].
+const START: WallTime = WallTime(0);
 
 /// A state with the node `/a`, at zxid 1.
 fn state(history_bytes: usize) -> State {
@@ -80,7 +84,7 @@ fn frames(mut out: &[u8]) -> Vec<String> {
 fn reconnect(state: &State, ids: &[Id], again: &SetWatches<'_>) -> Vec<String> {
     let (reader, mut out) = (Reader { ids, ..READER }, Vec::new());
     let (watches, seen) = (&mut WatchTable::new(), Zxid(again.relative_zxid));
-    read::serve_set_watches(state, watches, reader, -8, again, seen, &mut out);
+    read::serve_set_watches(state, watches, reader, (-8, again), seen, START, &mut out);
     frames(&out)
 }
 
@@ -99,7 +103,7 @@ fn ask(state: &State, ids: &[Id], after: Zxid, resume: &[u8], max_bytes: i32) ->
 fn serve(state: &State, ids: &[Id], request: &FeedRequest<'_>) -> Vec<u8> {
     let (mut frame, mut out) = (Vec::new(), Vec::new());
     request.encode_frame(&mut frame, 1);
-    read::serve_feed(state, ids, 1, &frame[12..], &mut |_, _| None, &mut out);
+    read::serve_feed(state, ids, 1, &frame[12..], START, &mut out);
     out.split_off(20)
 }
 
@@ -153,21 +157,19 @@ fn a_reply_keeps_the_clients_zxid_because_more_packets_may_follow() {
 /// Does a step of a replay after some writes. Returns whether it's catching up; `None` at its end.
 fn step_after(state: &mut State, writes: usize, registration: &mut Registration) -> Option<bool> {
     (0..writes).for_each(|_| set(state, "/a", b""));
-    let (watches, again) = (&mut WatchTable::new(), recursive("/quiet"));
-    let more = registration.advance(
-        state,
-        watches,
-        READER,
-        &again,
-        &mut |_, _| None,
-        &mut Vec::new(),
-    );
+    let watches = &mut WatchTable::new();
+    // No segment can be skipped for this watch, but it gets no events.
+    let again = SetWatches {
+        persistent: vec!["/".into()],
+        ..recursive("/quiet")
+    };
+    let more = registration.advance(state, watches, READER, &again, &mut Vec::new());
     more.unwrap().then(|| registration.is_catching_up())
 }
 
 #[test]
 fn a_replay_keeps_its_place_only_while_it_gains_on_the_writes() {
-    let (mut state, mut registration) = (state(8 << 20), Registration::new(100));
+    let (mut state, mut registration) = (state(8 << 20), Registration::new(100, START));
     // A step examines 6,251 of these changes.
     let steps = [13_000, 7_000, 7_000, 7_000, 100, 100];
     let steps = steps.map(|writes| step_after(&mut state, writes, &mut registration));
@@ -184,16 +186,8 @@ fn many_one_shot_watches_take_small_steps_and_little_memory() {
         ..recursive("/a")
     };
     let (mut watches, mut out) = (WatchTable::new(), Vec::new());
-    let (mut registration, mut work) = (Registration::new(100), 0);
-    while registration.advance(
-        &state,
-        &mut watches,
-        READER,
-        &again,
-        &mut |_, _| None,
-        &mut out,
-    ) == Ok(true)
-    {
+    let (mut registration, mut work) = (Registration::new(100, START), 0);
+    while registration.advance(&state, &mut watches, READER, &again, &mut out) == Ok(true) {
         assert!(registration.work < 1000);
         assert!((80_000..200_000).contains(&registration.memory()));
         work += registration.work;
@@ -209,16 +203,8 @@ fn a_watch_is_only_set_when_its_replay_has_caught_up() {
     let mut state = state(4 << 20);
     (0..10_000).for_each(|_| set(&mut state, "/a", b""));
     let (mut watches, mut out) = (WatchTable::new(), Vec::new());
-    let (mut registration, again) = (Registration::new(100), recursive("/"));
-    while registration.advance(
-        &state,
-        &mut watches,
-        READER,
-        &again,
-        &mut |_, _| None,
-        &mut out,
-    ) == Ok(true)
-    {
+    let (mut registration, again) = (Registration::new(100, START), recursive("/"));
+    while registration.advance(&state, &mut watches, READER, &again, &mut out) == Ok(true) {
         assert!(watches.is_empty());
         set(&mut state, "/a", b"");
     }
@@ -300,7 +286,7 @@ fn acls_take_bounded_memory() {
         let path = "/a".into();
         apply(&mut state, 0, Txn::SetAcl { path, acl, version });
         let buffer = &state.change_buffer;
-        assert!(buffer.event_bytes <= 20_000 && buffer.open.events.memory() <= 10_000);
+        assert!(buffer.event_bytes <= 20_000 && buffer.open.event_bytes() <= 10_000);
         assert!(buffer.acl_history.memory() <= 10_000);
     }
 }
@@ -516,18 +502,56 @@ fn a_node_that_exists_again_is_reported_as_created_before_its_children() {
 }
 
 #[test]
-fn records_that_change_nothing_fill_a_segment_too() {
+fn a_replay_skips_the_changes_of_other_subtrees() {
     let mut state = state(8 << 20);
-    let path = format!("/{}", "x".repeat(1023));
-    create(&mut state, node(&path), 0);
-    let check = Txn::Check { path, version: 0 };
-    for sealed in 1..=2 {
-        apply(
-            &mut state,
-            0,
-            Txn::Multi(vec![check.clone(); MAX_SEGMENT_LOG_BYTES / 1024]),
-        );
-        set(&mut state, "/a", b"1");
-        assert_eq!(state.change_buffer.sealed.len(), sealed);
+    create(&mut state, node("/quiet"), 0);
+    (0..30_000).for_each(|_| set(&mut state, "/a", b""));
+    let (watches, mut out) = (&mut WatchTable::new(), Vec::new());
+    let mut registration = Registration::new(100, START);
+    let more = registration.advance(&state, watches, READER, &recursive("/quiet"), &mut out);
+    assert_eq!(more, Ok(false));
+    assert_eq!(frames(&out), ["2 NodeCreated /quiet"]);
+}
+
+#[test]
+fn a_transaction_that_is_too_large_only_ends_the_history_before_it() {
+    let mut state = state(4000);
+    create(&mut state, node(&format!("/a/{:3000}", 1)), 0);
+    set(&mut state, "/a", b"");
+    assert_eq!(status(&state, 1), Status::Gone);
+    assert_eq!(status(&state, 2), Status::Current);
+    assert_eq!(
+        reconnect(&state, &[], &recursive("/a")),
+        ["3 NodeDataChanged /a", "1 reply"]
+    );
+}
+
+#[test]
+fn a_feed_in_small_replies_has_each_change_of_many_segments_once() {
+    let mut state = state(100_000);
+    create(&mut state, node("/busy"), 0);
+    let mut expected = Vec::new();
+    for path in ["/a", "/busy", "/a"] {
+        for _ in 0..100 {
+            set(&mut state, path, &[1; 100]);
+            expected.extend((path == "/a").then(|| state.last_zxid()));
+        }
     }
+    assert!(state.change_buffer.sealed.len() > 5);
+    let (mut after, mut fingerprint, mut zxids) = (Zxid(1), None, Vec::new());
+    while after < state.last_zxid() {
+        let request = FeedRequest {
+            path: "/a".into(),
+            after,
+            resume: &[],
+            max_bytes: 1,
+            fingerprint,
+        };
+        let body = serve(&state, &[], &request);
+        let reply = FeedReply::decode(&body).unwrap();
+        assert!(reply.position > after, "{:?}", reply.status);
+        zxids.extend(reply.changes.iter().map(|it| it.zxid));
+        (after, fingerprint) = (reply.position, Some(reply.fingerprint));
+    }
+    assert_eq!(zxids, expected);
 }

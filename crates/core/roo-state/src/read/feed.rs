@@ -7,14 +7,13 @@ use core::ops::ControlFlow::{self, Break, Continue};
 use roo_proto::acl::{Id, PERM_ADMIN, PERM_READ};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed::{ChangeKind, FeedRequest, Fingerprint, NOW, Status};
-use roo_proto::ids::Zxid;
-
+use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::{jute, path, reply};
 
 use super::past_access::PastAccess;
 use super::{put_acl, put_count_at};
 use crate::change_buffer::fingerprints::agree;
-use crate::change_buffer::{Parts, SegmentLoader, Subtrees, View};
+use crate::change_buffer::{Segment, Subtrees};
 use crate::state::State;
 
 /// The maximum size of a reply's changes in bytes, because clients reject long replies.
@@ -36,9 +35,6 @@ pub struct FeedOutcome {
     pub status: Option<Status>,
     /// The estimated cost of scanning the change buffer, in units of about 10 ns.
     pub work: usize,
-    /// Whether the reply makes no progress because a segment is being loaded. The caller should then
-    /// drop it, and try again.
-    pub is_waiting: bool,
 }
 
 /// Decodes the feed request in `body`, and appends the reply to `out`.
@@ -47,20 +43,19 @@ pub fn serve_feed(
     ids: &[Id],
     xid: i32,
     body: &[u8],
-    load: &mut SegmentLoader<'_>,
+    now: WallTime,
     out: &mut Vec<u8>,
 ) -> FeedOutcome {
     let mark = reply::begin(out, xid);
     let mut feed = Feed {
         state,
         ids,
+        now,
         work: 0,
         fingerprints: Vec::new(),
         start: out.len(),
         position: (NOW, None),
-        is_verified: false,
         is_resumed: false,
-        is_waiting: false,
         resume: None,
     };
     let answer = match FeedRequest::decode(body) {
@@ -69,20 +64,20 @@ pub fn serve_feed(
         Ok(request) if &*request.path != "/" && !path::is_loadable(&request.path) => {
             Err(ErrorCode::BAD_ARGUMENTS)
         }
-        Ok(request) => Ok(feed.answer(&request, load, out)),
+        Ok(request) => Ok(feed.answer(&request, out)),
     };
     let code = answer.err().unwrap_or(ErrorCode::OK);
     reply::finish(out, mark, state.last_zxid(), code);
     FeedOutcome {
         status: answer.ok(),
         work: feed.work,
-        is_waiting: feed.is_waiting,
     }
 }
 
 struct Feed<'a> {
     state: &'a State,
     ids: &'a [Id],
+    now: WallTime,
     work: usize,
     /// The fingerprint of each change in the reply.
     fingerprints: Vec<Fingerprint>,
@@ -90,22 +85,14 @@ struct Feed<'a> {
     start: usize,
     /// The reply has all changes up to here.
     position: (Zxid, Option<Fingerprint>),
-    /// Whether the request's position is known to be in this server's history.
-    is_verified: bool,
     /// Whether the reply begins at the request's resume token.
     is_resumed: bool,
-    is_waiting: bool,
     /// The number of the next entry, if the reply ends in the middle of a transaction.
     resume: Option<u64>,
 }
 
 impl Feed<'_> {
-    fn answer(
-        &mut self,
-        request: &FeedRequest<'_>,
-        load: &mut SegmentLoader<'_>,
-        out: &mut Vec<u8>,
-    ) -> Status {
+    fn answer(&mut self, request: &FeedRequest<'_>, out: &mut Vec<u8>) -> Status {
         let (buffer, last, after) = (
             &self.state.change_buffer,
             self.state.last_zxid(),
@@ -120,7 +107,7 @@ impl Feed<'_> {
         } else if !buffer.is_complete(&request.path, after) {
             Status::Gone
         } else {
-            self.put_segments(request, load, out)
+            self.put_segments(request, out)
                 .break_value()
                 .unwrap_or(Status::Current)
         };
@@ -153,88 +140,55 @@ impl Feed<'_> {
     fn put_segments(
         &mut self,
         request: &FeedRequest<'_>,
-        load: &mut SegmentLoader<'_>,
         out: &mut Vec<u8>,
     ) -> ControlFlow<Status> {
         let (buffer, subtrees) = (&self.state.change_buffer, Subtrees::of(&request.path));
-        if let Some(ours) = self.position.1 {
-            self.verify(request, Some(ours))?;
+        let is_in_history = |ours| request.fingerprint.is_none_or(|it| agree(ours, it));
+        if !self.position.1.is_some_and(is_in_history) {
+            return Break(Status::Gone);
         }
-        for segment in buffer.sealed_after(request.after) {
-            let is_relevant = segment.summary.subtrees.contains(&subtrees);
-            if is_relevant || !self.is_verified {
-                let parts = if is_relevant {
-                    Parts::EventsAndContents
-                } else {
-                    Parts::Events
-                };
-                let flow = segment.read(parts, load, |view| self.put_changes(request, view, out));
-                self.is_waiting = flow.is_none() && self.position.0 == request.after;
-                flow.unwrap_or(Break(Status::More))?;
+        for segment in buffer.segments_after(request.after) {
+            if segment.subtrees.contains(&subtrees) {
+                self.put_changes(request, segment, out)?;
             }
             self.work += 1;
-            let (zxid, fingerprint) = segment.summary.last;
-            self.position = (zxid, Some(fingerprint));
+            self.position = (segment.last, buffer.fingerprints.get(segment.last));
         }
-        self.put_changes(request, buffer.open_view(), out)
-    }
-
-    /// Compares the request's position with this server's fingerprint for it.
-    fn verify(
-        &mut self,
-        request: &FeedRequest<'_>,
-        ours: Option<Fingerprint>,
-    ) -> ControlFlow<Status> {
-        self.position.1 = ours;
-        self.is_verified =
-            ours.is_some_and(|ours| request.fingerprint.is_none_or(|it| agree(ours, it)));
-        if self.is_verified {
-            Continue(())
-        } else {
-            Break(Status::Gone)
-        }
+        Continue(())
     }
 
     /// The entry number in the request's resume token; `None` unless the token is valid for this
     /// segment of this server's change buffer.
-    fn resume_entry(&self, request: &FeedRequest<'_>, view: View<'_>) -> Option<u64> {
+    fn resume_entry(&self, request: &FeedRequest<'_>, segment: &Segment) -> Option<u64> {
         let number = request
             .resume
             .strip_prefix(&self.state.change_buffer.id.to_be_bytes())?;
         let number = u64::from_be_bytes(number.try_into().ok()?);
-        (view.entry(number)?.0.zxid > request.after).then_some(number)
+        (segment.entry(number)?.0.zxid > request.after).then_some(number)
     }
 
-    /// Appends the changes in one segment. Breaks if the reply is full, or a change's data is gone.
+    /// Appends the changes in one segment. Breaks if the reply is full, or a change is gone.
     fn put_changes(
         &mut self,
         request: &FeedRequest<'_>,
-        view: View<'_>,
+        segment: &Segment,
         out: &mut Vec<u8>,
     ) -> ControlFlow<Status> {
-        let recent = &self.state.change_buffer.fingerprints;
-        let fingerprint = |zxid| {
-            view.events
-                .fingerprints
-                .get(zxid)
-                .or_else(|| recent.get(zxid))
-        };
-        if !self.is_verified {
-            self.verify(request, fingerprint(request.after))?;
-        }
+        let fingerprints = &self.state.change_buffer.fingerprints;
+        let fingerprint = |zxid| fingerprints.get(zxid);
         let max_bytes = usize::try_from(request.max_bytes).map_or(0, |it| it.min(REPLY_BYTES));
-        let resumed = self.resume_entry(request, view);
+        let resumed = self.resume_entry(request, segment);
         self.is_resumed |= resumed.is_some();
-        let from = resumed.unwrap_or_else(|| view.number_after(request.after));
+        let from = resumed.unwrap_or_else(|| segment.number_after(request.after));
         let (mut number, mut last_complete, mut current) = (from, None, None);
-        while let Some((entry, path)) = view.entry(number) {
+        while let Some((entry, path)) = segment.entry(number) {
             let is_same_txn = current == Some(entry.zxid);
             if !is_same_txn {
                 last_complete = current.replace(entry.zxid);
             }
             let before = out.len();
             if path::is_under(path, &request.path)
-                && self.put_change(request, view, number, out).is_none()
+                && self.put_change(request, segment, number, out).is_none()
             {
                 return Break(Status::Gone);
             }
@@ -257,15 +211,16 @@ impl Feed<'_> {
         Continue(())
     }
 
-    /// Appends the parts of a change that the client may read. Returns `None` if its data is gone.
+    /// Appends the parts of a change that the client may read. Returns `None` if it has expired, or its
+    /// data is gone.
     fn put_change(
         &mut self,
         request: &FeedRequest<'_>,
-        view: View<'_>,
+        segment: &Segment,
         number: u64,
         out: &mut Vec<u8>,
     ) -> Option<()> {
-        let ((entry, path), acls) = (view.entry(number)?, &view.events.acls);
+        let ((entry, path), acls) = (segment.entry(number)?, &segment.acls);
         let (state, ids) = (self.state, self.ids);
         self.work += 8 * (1 + ids.len());
         let may_read = |acl| state.permits_in(acls, acl, PERM_READ, ids);
@@ -289,7 +244,10 @@ impl Feed<'_> {
         if !has_event {
             return Some(());
         }
-        let content = view.content(number)?;
+        if state.change_buffer.is_expired(entry, self.now) {
+            return None;
+        }
+        let content = segment.content(number)?;
         jute::put_i64(out, entry.zxid.0);
         out.push(entry.kind as u8);
         jute::put_string(out, path);

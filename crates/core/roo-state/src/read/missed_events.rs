@@ -48,10 +48,6 @@ impl MissedEvents {
         self.bytes
     }
 
-    pub(super) const fn is_half_full(&self) -> bool {
-        self.bytes >= MAX_BYTES / 2
-    }
-
     pub(super) const fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES
     }

@@ -7,14 +7,13 @@
 use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::cell::LazyCell;
 use core::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use roo_proto::acl::PERM_READ;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed::ChangeKind;
-use roo_proto::ids::Zxid;
+use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::path;
 use roo_proto::reply::{self, EventType};
 use roo_proto::request::SetWatches;
@@ -24,7 +23,7 @@ use super::missed_events::MissedEvents;
 use super::past_access::PastAccess;
 use super::{Reader, set_watches};
 use crate::acl_table::AclId;
-use crate::change_buffer::{Entry, Parts, SegmentLoader, Subtrees, View};
+use crate::change_buffer::{Entry, Segment, Subtrees};
 use crate::state::State;
 use crate::watch::{Modes, WatchTable};
 
@@ -33,6 +32,8 @@ use crate::watch::{Modes, WatchTable};
 pub struct Registration {
     /// The number of paths for each step.
     paths_per_step: usize,
+    /// When the request began. Changes that had expired by then aren't replayed.
+    began: WallTime,
     /// The number of persistent watches whose replay is complete.
     replayed: usize,
     /// The next change-buffer entry to replay for the current batch of persistent watches; `None`
@@ -46,12 +47,8 @@ pub struct Registration {
     registered: usize,
     missed: MissedEvents,
     triggered: Triggered,
-    /// Whether the client may have missed events that are no longer in the change buffer.
+    /// Whether the client may have missed events that have expired, or are no longer in the change buffer.
     pub has_gap: bool,
-    /// Whether the last step has stopped at a segment that is being loaded.
-    pub is_waiting: bool,
-    /// Whether segments that aren't in memory are replayed, too. The caller clears this if it takes too long.
-    pub loads_segments: bool,
     /// The work of replaying in the last step, in units of about 10 ns.
     pub work: usize,
 }
@@ -59,9 +56,10 @@ pub struct Registration {
 impl Registration {
     /// Begins a request. Each step handles `step` paths.
     #[must_use]
-    pub fn new(step: usize) -> Self {
+    pub fn new(step: usize, now: WallTime) -> Self {
         Self {
             paths_per_step: step,
+            began: now,
             replayed: 0,
             next_entry: None,
             backlog: 0,
@@ -70,8 +68,6 @@ impl Registration {
             missed: MissedEvents::default(),
             triggered: Triggered::default(),
             has_gap: false,
-            is_waiting: false,
-            loads_segments: true,
             work: 0,
         }
     }
@@ -120,11 +116,9 @@ impl Registration {
         watches: &mut WatchTable,
         reader: Reader<'_>,
         request: &SetWatches<'_>,
-        load: &mut SegmentLoader<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, ErrorCode> {
         self.work = 0;
-        self.is_waiting = false;
         let persistent = request.persistent.len() + request.persistent_recursive.len();
         // Compat: C-330 Apache ZooKeeper doesn't replay the events that persistent watches missed.
         if self.replayed < persistent
@@ -137,7 +131,7 @@ impl Registration {
             let all = plain.chain(recursive.map(modes(Modes::RECURSIVE)));
             let batch: Vec<(&str, Modes)> =
                 all.skip(self.replayed).take(self.paths_per_step).collect();
-            if !self.replay(state, reader, request, &batch, load, out) {
+            if !self.replay(state, reader, request, &batch, out) {
                 return Ok(true);
             }
             for (path, modes) in &batch {
@@ -163,7 +157,6 @@ impl Registration {
         reader: Reader<'_>,
         request: &SetWatches<'_>,
         batch: &[(&str, Modes)],
-        load: &mut SegmentLoader<'_>,
         out: &mut Vec<u8>,
     ) -> bool {
         let (buffer, client_zxid) = (&state.change_buffer, Zxid(request.relative_zxid));
@@ -173,11 +166,8 @@ impl Registration {
             self.has_gap |= batch
                 .iter()
                 .any(|it| !buffer.is_complete(it.0, client_zxid));
-            let sealed = buffer.sealed_after(client_zxid).next();
-            sealed.map_or_else(
-                || buffer.open_view().number_after(client_zxid),
-                |it| it.summary.numbers.start,
-            )
+            let segment = buffer.segments_after(client_zxid).next();
+            segment.map_or(buffer.end(), |it| it.number_after(client_zxid))
         });
         self.has_gap |= number < buffer.first();
         number = number.max(buffer.first());
@@ -189,28 +179,16 @@ impl Registration {
             }
         }
         let watched = Watched::of(batch);
-        let mut replay = |this: &mut Self, view: View<'_>, from| {
-            this.replay_segment(state, reader, request, &watched, (view, from), out)
-        };
-        let subtrees =
-            LazyCell::new(|| BTreeSet::from_iter(batch.iter().map(|it| Subtrees::of(it.0))));
-        let mut stopped_at = None;
-        for segment in buffer.sealed_from(number) {
-            let from = number.max(segment.summary.numbers.start);
-            let is_wanted =
-                segment.events.is_some() || self.wants_saved(&segment.summary.subtrees, &subtrees);
-            if is_wanted {
-                let replayed = segment.read(Parts::Events, load, |view| replay(self, view, from));
-                self.is_waiting = replayed.is_none();
-                stopped_at = replayed.unwrap_or(Some(from));
-            } else if self.work > MAX_WORK_PER_STEP {
-                stopped_at = Some(segment.summary.numbers.end);
+        self.next_entry = buffer.segments_from(number).find_map(|segment| {
+            if watched.is_affected_by(segment)
+                && let Some(next) =
+                    self.replay_segment(state, reader, request, &watched, (segment, number), out)
+            {
+                return Some(next);
             }
-            if stopped_at.is_some() {
-                break;
-            }
-        }
-        self.next_entry = stopped_at.or_else(|| replay(self, buffer.open_view(), number));
+            self.work += watched.subtrees.len();
+            (self.work > MAX_WORK_PER_STEP && segment.end() < buffer.end()).then(|| segment.end())
+        });
         if let Some(number) = self.next_entry {
             let backlog = buffer.end() - number;
             self.is_catching_up = is_continued && (!was_catching_up || backlog < self.backlog);
@@ -221,19 +199,6 @@ impl Registration {
         true
     }
 
-    /// Whether to replay a segment that isn't in memory, and has changes in the subtrees `changed`.
-    fn wants_saved(&mut self, changed: &Subtrees, watched: &BTreeSet<Subtrees>) -> bool {
-        self.work += watched.len();
-        // More events could overflow the connection, again after each reconnection.
-        self.loads_segments &= !self.missed.is_half_full();
-        let is_relevant = watched.iter().any(|it| changed.contains(it));
-        if is_relevant && !self.loads_segments {
-            // Events from before a gap may be outdated.
-            (self.has_gap, self.missed) = (true, MissedEvents::default());
-        }
-        is_relevant && self.loads_segments
-    }
-
     /// Collects the events in a segment from the entry `from` on. Returns the number of the next entry
     /// if this step has done enough work.
     fn replay_segment(
@@ -242,11 +207,11 @@ impl Registration {
         reader: Reader<'_>,
         request: &SetWatches<'_>,
         watched: &Watched<'_>,
-        (view, from): (View<'_>, u64),
+        (segment, from): (&Segment, u64),
         out: &mut Vec<u8>,
     ) -> Option<u64> {
-        let mut number = from.max(view.number_after(Zxid(request.relative_zxid)));
-        while let Some((entry, path)) = view.entry(number) {
+        let mut number = from.max(segment.number_after(Zxid(request.relative_zxid)));
+        while let Some((entry, path)) = segment.entry(number) {
             if self.work > MAX_WORK_PER_STEP {
                 return Some(number);
             }
@@ -260,13 +225,18 @@ impl Registration {
                     zxid: entry.zxid,
                     work: &mut self.work,
                 };
-                let is_visible = state.permits_in(&view.events.acls, acl, PERM_READ, reader.ids)
+                let is_visible = state.permits_in(&segment.acls, acl, PERM_READ, reader.ids)
                     && (event == EventType::NodeDeleted || access.permits(path, PERM_READ))
                     && (path == root || access.may_discover(root, path));
                 if !is_visible {
                     continue;
                 }
-                self.missed.add(number, entry.zxid, event, path);
+                if state.change_buffer.is_expired(entry, self.began) {
+                    // Earlier events may be outdated now. There can be some if a clock was set back.
+                    (self.has_gap, self.missed) = (true, MissedEvents::default());
+                } else {
+                    self.missed.add(number, entry.zxid, event, path);
+                }
             }
             number += 1;
             if self.missed.is_full() {
@@ -386,6 +356,7 @@ struct Watched<'a> {
     modes: HashMap<&'a str, Modes>,
     /// The lengths of the paths of recursive watches, in order.
     lengths: Vec<usize>,
+    subtrees: BTreeSet<Subtrees>,
 }
 
 impl<'a> Watched<'a> {
@@ -400,7 +371,16 @@ impl<'a> Watched<'a> {
         }
         lengths.sort_unstable();
         lengths.dedup();
-        Self { modes, lengths }
+        Self {
+            modes,
+            lengths,
+            subtrees: batch.iter().map(|it| Subtrees::of(it.0)).collect(),
+        }
+    }
+
+    /// Whether a segment may have changes at or below one of the paths.
+    fn is_affected_by(&self, segment: &Segment) -> bool {
+        self.subtrees.iter().any(|it| segment.subtrees.contains(it))
     }
 
     fn has(&self, path: &str, wanted: Modes) -> bool {

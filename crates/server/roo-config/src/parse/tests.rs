@@ -125,6 +125,16 @@ fn every_error_names_the_line_key_and_expected_value() {
 }
 
 #[test]
+fn a_key_that_only_an_earlier_version_had_is_unknown() {
+    let (_, warnings) = parsed("dataDir=/d\nchangeHistoryDiskBytes=4G\n");
+    let expected = "zoo.cfg:2: unknown key changeHistoryDiskBytes";
+    assert!(
+        matches!(&warnings[..], [it] if it.starts_with(expected)),
+        "{warnings:?}"
+    );
+}
+
+#[test]
 fn typos_get_a_suggestion() {
     let (_, warnings) = parsed(
         "dataDir=/d\nclientport=1\nsnapcount=5\noraclePath=/x\nfoo.bar=1\nnio.numWorkerThreads=8\n",

@@ -69,12 +69,12 @@ pub(super) fn report_watch(shared: &Shared, conn: &Connection, now: Time) {
     warn(&shared.clients.warnings.watches, conn, now, text);
 }
 
-/// Reports a client that asked for changes that are no longer in the change buffer.
+/// Reports a client that asked for changes that have expired, or are no longer in the change buffer.
 pub(super) fn report_gap(shared: &Shared, conn: &Connection, now: Time) {
     Counters::inc(&shared.stats.counters.change_history);
     let text = "a client may have missed changes: its position is older than the history; unless \
-                this server has just started or caught up, raise changeHistoryAgeMs and \
-                changeHistoryDiskBytes";
+                this server has just started or caught up, raise changeHistoryBytes or \
+                changeHistoryAgeMs";
     warn(&shared.clients.warnings.change_buffer, conn, now, text);
 }
 

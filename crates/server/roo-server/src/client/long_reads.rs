@@ -3,13 +3,11 @@
 //! Also serves getData and getChildren through the reply cache.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use roo_base::limits;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed::Status;
 use roo_proto::frame;
-use roo_proto::ids::Time;
 use roo_proto::jute;
 use roo_proto::reply;
 use roo_proto::request::{Request, RequestHeader, SetWatches};
@@ -19,19 +17,16 @@ use roo_state::read::{self, Children, ListRequest, PendingWatches, Reader, Regis
 use roo_state::tree::NodeId;
 use roo_state::watch::{Modes, WatcherId};
 
-use crate::client::admission::{is_set_watches, longest_wait_ms};
+use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
 use crate::client::limit_warnings::{report_gap, report_list};
 use crate::client::reply_cache::{CacheKey, Lookup};
-use crate::client::serving::{Progress, Round};
+use crate::client::serving::Round;
 use crate::client::shared_output::SharedBody;
 use crate::client::work_budget;
 
 /// Paths of a setWatches request that are registered at a time.
 const SET_WATCHES_STEP: usize = 2_000;
-
-/// After this time, a replay skips the changes on disk, and a feed gets an empty reply.
-const MAX_HISTORY_WAIT_MS: u64 = 2_000;
 
 /// The result of one step of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +87,7 @@ impl Round<'_> {
         header: RequestHeader,
         request: &SetWatches<'_>,
     ) -> ReadProgress {
-        let mut progress = Registration::new(SET_WATCHES_STEP);
+        let mut progress = Registration::new(SET_WATCHES_STEP, self.shared.clock.wall());
         let step = self.set_watches_step(slot, conn, header, request, &mut progress);
         if step == ReadProgress::Pending {
             let pending = PendingWatches::new(progress, request);
@@ -139,19 +134,9 @@ impl Round<'_> {
             ids: &ids,
             watcher: WatcherId(slot),
         };
-        let deadline = self.history_deadline(conn);
-        registration.loads_segments &=
-            self.now < *conn.budget.replay_deadline.get_or_insert(deadline);
         let out = conn.output(self.buffer_pool);
         let watches = &mut self.io.watches;
-        let mut more = registration.advance(
-            self.state,
-            watches,
-            reader,
-            request,
-            &mut |it, parts| self.shared.segments.load(it, parts),
-            out,
-        );
+        let mut more = registration.advance(self.state, watches, reader, request, out);
         if self.has_restored_too_many(slot, conn) {
             more = Err(ErrorCode::THROTTLED_OP);
         }
@@ -159,11 +144,7 @@ impl Round<'_> {
         let paths = request.paths().take(SET_WATCHES_STEP).count();
         self.work += paths.max(1) * work_budget::work_of(0, 0, ids.len());
         if more == Ok(true) {
-            if registration.is_waiting {
-                self.await_segment(slot, conn);
-            } else {
-                conn.budget.is_exhausted = true;
-            }
+            conn.budget.is_exhausted = true;
             return ReadProgress::Pending;
         }
         if registration.has_gap {
@@ -182,58 +163,18 @@ impl Round<'_> {
         ReadProgress::Done
     }
 
-    /// Until when a request that begins now may wait for saved changes. Pings wait behind it.
-    fn history_deadline(&self, conn: &Connection) -> Time {
-        self.now.after(Duration::from_millis(
-            longest_wait_ms(conn).min(MAX_HISTORY_WAIT_MS),
-        ))
-    }
-
-    /// Serves the connection again when a segment may have been loaded. The more connections wait, the
-    /// less often each one asks.
-    fn await_segment(&mut self, slot: u32, conn: &Connection) {
-        let delayed = &mut self.delays.connections;
-        let delay = Duration::from_millis((1 + delayed.len() as u64 / 16).min(100));
-        delayed.insert((self.now.after(delay), slot as usize, conn.generation));
-    }
-
     /// Answers a request for the changes in a subtree. The client asks again for the next part.
-    pub(super) fn serve_feed(
-        &mut self,
-        slot: u32,
-        conn: &mut Connection,
-        header: RequestHeader,
-        body: &[u8],
-    ) -> Progress {
-        let deadline = conn
-            .budget
-            .feed_deadline
-            .take()
-            .unwrap_or_else(|| self.history_deadline(conn));
-        let ids = Arc::clone(&conn.ids);
+    pub(super) fn serve_feed(&mut self, conn: &mut Connection, header: RequestHeader, body: &[u8]) {
+        let (ids, now) = (Arc::clone(&conn.ids), self.shared.clock.wall());
         let out = conn.output(self.buffer_pool);
         let before = out.len();
-        let served = read::serve_feed(
-            self.state,
-            &ids,
-            header.xid,
-            body,
-            &mut |it, parts| self.shared.segments.load(it, parts),
-            out,
-        );
-        if served.is_waiting && self.now < deadline {
-            out.truncate(before);
-            conn.budget.feed_deadline = Some(deadline);
-            self.await_segment(slot, conn);
-            return Progress::Pending;
-        }
+        let served = read::serve_feed(self.state, &ids, header.xid, body, now, out);
         let size = out.len() - before - frame::LENGTH_SIZE;
         if served.status == Some(Status::Gone) {
             report_gap(self.shared, conn, self.now);
         }
         self.work += served.work + work_budget::work_of(body.len(), size, ids.len());
         self.record_reply(conn, header.op, header.xid, self.state.last_zxid(), size);
-        Progress::Done
     }
 
     /// Serves one step of a getEphemerals for a session with very many ephemeral nodes.

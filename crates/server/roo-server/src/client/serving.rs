@@ -584,7 +584,8 @@ impl Round<'_> {
     ) -> Progress {
         let RequestHeader { xid, op } = header;
         if op == op_code::FEED {
-            return self.serve_feed(slot, conn, header, body);
+            self.serve_feed(conn, header, body);
+            return Progress::Done;
         }
         match self.continue_set_watches(slot, conn, header) {
             ReadProgress::NotApplicable => {}

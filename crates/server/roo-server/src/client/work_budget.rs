@@ -38,10 +38,6 @@ pub(crate) const SENT_BYTES_PER_UNIT: usize = 32;
 pub(crate) struct WorkBudget {
     /// More of the connection's input could be served, but has to wait for a full turn.
     pub is_exhausted: bool,
-    /// Until when the current feed request may wait for saved changes.
-    pub feed_deadline: Option<Time>,
-    /// Until when replays may use saved changes. It covers all setWatches requests of the connection.
-    pub replay_deadline: Option<Time>,
     /// Since when the connection has been waiting for a full turn.
     pub deferred_at: Option<Time>,
     /// The socket may take more of its output, which has to wait for a full turn.
@@ -64,10 +60,7 @@ impl WorkBudget {
     /// Whether the request at the front of the input has been partly served.
     #[must_use]
     pub(crate) const fn has_partial_request(&self) -> bool {
-        self.registration.is_some()
-            || self.listing.is_some()
-            || self.search.is_some()
-            || self.feed_deadline.is_some()
+        self.registration.is_some() || self.listing.is_some() || self.search.is_some()
     }
 
     /// Whether a full turn may serve requests in addition to sending the `unsent` bytes. It may not

@@ -12,6 +12,7 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, WallTime, Zxid};
 use roo_proto::op_code;
 use roo_proto::reply;
+use roo_proto::request::Request;
 use roo_proto::txn::TxnHeader;
 use roo_replica::Role;
 use roo_replica::effect::{CloseReason, Deliveries, OrderedRead};
@@ -429,14 +430,14 @@ impl Deliveries for Dispatcher<'_> {
             ids: ordered.ids,
             watcher,
         };
-        read::serve(
-            state,
-            watches,
-            reader,
-            ordered.xid,
-            &ordered.request,
-            &mut outbox.bytes,
-        );
+        let (xid, out) = (ordered.xid, &mut outbox.bytes);
+        if let Request::SetWatches(lists) = &ordered.request {
+            // Earlier replies may have had any zxid up to the state's.
+            let zxid = state.last_zxid();
+            read::serve_set_watches(state, watches, reader, (xid, lists), zxid, self.wall, out);
+        } else {
+            read::serve(state, watches, reader, xid, &ordered.request, out);
+        }
         self.watch_filter.update(key.io, watches);
         let len = outbox.bytes.len() - before;
         self.work += len / OUTPUT_BYTES_PER_UNIT;

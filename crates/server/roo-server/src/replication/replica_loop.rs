@@ -247,15 +247,11 @@ impl ReplicaLoop {
         let applied_at = self.started.elapsed();
         pending.outbox.on_commit(applied, max_delay, applied_at);
         self.metrics.count_write_lock(applied_at - locked_at);
-        let has_unsaved_changes = state.change_buffer().next_to_save().is_some();
         dispatcher.finish();
         match progress {
             // This thread would otherwise take the lock again before any other wakes up.
             CommitProgress::Yielded => RwLockWriteGuard::unlock_fair(state),
             CommitProgress::Done => drop(state),
-        }
-        if has_unsaved_changes {
-            shared.segments.wake();
         }
         self.metrics.measure_role(before, self.replica.role(), now);
         if before != self.replica.role() {

@@ -13,7 +13,6 @@ use roo_node::start::{self, Environment, LoadedNode, OnDamage, Startup};
 use roo_peer::secret::SecretConfig;
 use roo_proto::ensemble::{Endpoints, is_wildcard};
 use roo_proto::ids::Zxid;
-use roo_store::change_files::ChangeFiles;
 use roo_store::data_dir::DataDir;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
@@ -118,10 +117,6 @@ impl StoredData {
         // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;
         let mut loader = TreeLoader::new(disk.as_ref(), dir, load_settings(config));
-        match ChangeFiles::find(disk, dir.root()) {
-            Ok(files) => loader.continue_changes(&files),
-            Err(error) => tracing::warn!(%error, "starting without the saved change history"),
-        }
         let node = startup.load(&mut loader)?;
         let mut loaded = loader.into_state();
         node.set_config_node(&mut loaded.state);

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use roo_config::ServerConfig;
 use roo_proto::ids::{Time, Zxid};
 use roo_store::disk::Disk;
-use roo_store::retention::NeededLogs;
+use roo_store::retention::UnsavedLogs;
 
 /// If less than this percentage of the disk is free, old logs are purged even if they haven't been
 /// backed up.
@@ -80,10 +80,10 @@ impl BackupState {
     /// The logs that should be kept until they are saved. On a disk that is nearly full, there are
     /// none: a server that can't write is worse than a gap in the backup.
     #[must_use]
-    pub fn unsaved(&self, disk: &dyn Disk, logs: &Path) -> NeededLogs {
+    pub fn unsaved(&self, disk: &dyn Disk, logs: &Path) -> UnsavedLogs {
         let space = disk.space(logs).ok().flatten();
         let is_short = space.is_some_and(|it| it.percent_free() < MIN_FREE_PERCENT);
-        NeededLogs {
+        UnsavedLogs {
             after: Zxid(self.saved.load(Ordering::Acquire)),
             max_bytes: if is_short { 0 } else { self.max_unsaved_bytes },
         }

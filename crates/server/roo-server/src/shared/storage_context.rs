@@ -18,10 +18,8 @@ use super::applied_state::AppliedState;
 use super::backup_state::BackupState;
 use super::inbox::Inbox;
 use super::scrub_state::ScrubState;
-use super::segment_cache::SegmentCache;
 use super::snapshot_publisher::SnapshotPublisher;
 use super::{EnsembleView, Shared};
-use crate::shared::log_index::LogIndex;
 
 /// Handles to the fields of [`Shared`] with the same names.
 pub struct StorageContext {
@@ -33,9 +31,6 @@ pub struct StorageContext {
     pub(crate) health: Arc<Mutex<Health>>,
     pub(crate) sync_timer: Arc<SyncTimer>,
     pub(crate) scrub: Arc<ScrubState>,
-    pub(crate) segments: Arc<SegmentCache>,
-    pub(crate) log_index: Arc<Mutex<LogIndex>>,
-    pub(crate) keeps_history_logs: Arc<AtomicBool>,
     pub(crate) ensemble: Arc<EnsembleView>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) clock: Clock,
@@ -57,9 +52,6 @@ impl Shared {
             health: Arc::clone(&self.health),
             sync_timer: Arc::clone(&self.sync_timer),
             scrub: Arc::clone(&self.scrub),
-            segments: Arc::clone(&self.segments),
-            log_index: Arc::clone(&self.log_index),
-            keeps_history_logs: Arc::clone(&self.keeps_history_logs),
             ensemble: Arc::clone(&self.ensemble),
             inbox: Arc::clone(&self.inbox),
             clock: self.clock,

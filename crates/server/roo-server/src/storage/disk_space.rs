@@ -99,11 +99,6 @@ pub(crate) fn can_spare(disk: &dyn Disk, dir: &Path, bytes: u64, snapshot_bytes:
         .is_ok_and(|space| space.is_none_or(|it| it.free >= reserve(it) + bytes))
 }
 
-/// Whether `bytes` more would leave the log almost no space.
-pub(super) fn is_nearly_full(disk: &dyn Disk, dir: &Path, bytes: u64) -> bool {
-    matches!(disk.space(dir), Ok(Some(space)) if space.free < bytes + limits::FREE_BYTES_TO_RESUME)
-}
-
 /// Checks whether a snapshot of this uncompressed size fits on the disk and leaves space for the
 /// log.
 ///
@@ -157,16 +152,6 @@ mod tests {
             total: 100,
         };
         assert_eq!(warning.due_warning(dir, low, tomorrow), Some(20));
-    }
-
-    #[test]
-    fn waiting_writes_count_towards_a_full_disk() {
-        let (disk, dir) = (SimDisk::new(), Path::new("/data"));
-        disk.create_dir_all(dir).unwrap();
-        let (free, total) = (limits::FREE_BYTES_TO_RESUME + 1000, u64::MAX);
-        disk.set_space(Space { free, total });
-        assert!(!is_nearly_full(&disk, dir, 1000));
-        assert!(is_nearly_full(&disk, dir, 1001));
     }
 
     #[test]

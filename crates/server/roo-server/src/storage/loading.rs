@@ -10,9 +10,7 @@ use roo_history::snapshot::{LoadSettings, LoadedSnapshot, read_snapshot};
 use roo_proto::ids::Zxid;
 use roo_proto::jute::DecodeError;
 use roo_proto::txn;
-use roo_state::change_buffer::{Location, SavedSegments};
 use roo_state::state::State;
-use roo_store::change_files::ChangeFiles;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::{REPAIR, StoreError};
@@ -40,7 +38,6 @@ pub(crate) fn read_checked(
 pub struct TreeLoader {
     settings: LoadSettings,
     replay: Replay,
-    saved_changes: SavedSegments,
     /// Snapshots up to this zxid may come from Apache ZooKeeper, whose operators sometimes rename
     /// them. Only later snapshots must have content that matches the zxid in their name.
     inherited_upto: Option<Zxid>,
@@ -59,20 +56,10 @@ impl TreeLoader {
         Self {
             settings,
             replay,
-            saved_changes: SavedSegments::default(),
             inherited_upto: stored.ok().flatten().map(|stored| stored.inherited),
             mismatches: 0,
             began: Instant::now(),
             snapshot_ms: 0,
-        }
-    }
-
-    /// Lets the state's change buffer continue the one in these files.
-    pub(crate) fn continue_changes(&mut self, files: &ChangeFiles) {
-        if self.settings.rules.change_backlog_bytes > 0 {
-            files.read_indexes(|file, offset, summary| {
-                self.saved_changes.push(Location { file, offset }, summary)
-            });
         }
     }
 
@@ -107,10 +94,6 @@ impl Loader for TreeLoader {
         self.replay = Replay::new(read, &file.path);
         let exact_after = self.replay.comparable_after;
         self.replay.state.start_change_buffer(exact_after, random());
-        self.saved_changes.compare(
-            self.replay.state.last_zxid(),
-            self.replay.state.change_buffer_mut(),
-        );
         self.snapshot_ms = in_ms(began.elapsed());
         Ok(self.replay.comparable_after)
     }
@@ -118,10 +101,6 @@ impl Loader for TreeLoader {
     fn apply(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), DecodeError> {
         let transaction = txn::decode_record(payload)?;
         self.replay.apply(transaction);
-        self.saved_changes.compare(
-            self.replay.state.last_zxid(),
-            self.replay.state.change_buffer_mut(),
-        );
         if self.replay.unmatched_digest().is_some() {
             self.mismatches += 1;
             if self.mismatches == 1 {
@@ -135,7 +114,6 @@ impl Loader for TreeLoader {
     /// are ignored: real damage would persist, and Apache ZooKeeper occasionally logs a wrong
     /// digest.
     fn finish(&mut self) -> bool {
-        std::mem::take(&mut self.saved_changes).restore(self.replay.state.change_buffer_mut());
         let matched = self.replay.unmatched_digest().is_none();
         let orphans = self.replay.state.repair_after_load();
         if !orphans.is_empty() {

@@ -28,8 +28,6 @@ impl<'a> Slices<'a> {
     pub(super) fn begin(shared: &'a StorageContext, part_bytes: usize) -> Self {
         let mut bytes = Vec::new();
         let mut state = shared.state.write();
-        state.seal_changes();
-        shared.segments.wake();
         let meta = state.begin_snapshot(&mut bytes);
         let generation = shared.state.generation();
         drop(state);

@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::disk_space;
-use crate::storage::purge::{Purge, logs_of_history};
+use crate::storage::purge::Purge;
 use crate::storage::snapshot_slices::{Slices, StateReplaced};
 
 /// Bytes of a snapshot written to its file between two pauses.
@@ -84,9 +84,7 @@ impl SnapshotThread {
                 Some(_) => next_purge.saturating_duration_since(Instant::now()),
                 None => limits::LONG_WAIT,
             };
-            // Logs that a purge has kept for the change history must go as soon as space runs short.
-            let keeps_history = self.shared.keeps_history_logs.load(Ordering::Relaxed);
-            let wait = if self.is_disk_full || keeps_history {
+            let wait = if self.is_disk_full {
                 wait.min(DISK_FULL_INTERVAL)
             } else {
                 wait
@@ -114,8 +112,7 @@ impl SnapshotThread {
                 self.make_room();
             }
             if let Some(purge) = &self.purge
-                && (Instant::now() >= next_purge
-                    || (keeps_history && logs_of_history(&self.shared).is_none()))
+                && Instant::now() >= next_purge
             {
                 next_purge = Instant::now() + purge.interval;
                 purge.run(&self.shared);
@@ -311,7 +308,6 @@ impl SnapshotThread {
             }
             let _ = pause(Pause::AfterPart);
         }
-        super::change_thread::await_saved(&self.shared, zxid);
         let complete = Instant::now();
         while publisher.must_wait(generation, zxid, limits::SNAPSHOT_POLL) && !self.is_stopping() {
             let waited = complete.elapsed();

@@ -24,11 +24,9 @@ use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_telemetry::stats::in_ms;
 
 use crate::shared::inbox::Input;
-use crate::shared::log_index::LogIndex;
 use crate::shared::storage_context::StorageContext;
 use crate::storage::filler_thread::{self, Pacer};
 use crate::storage::host::{ServerHost, SnapshotSlices, or_abort};
-use crate::storage::purge::make_room_for_write;
 
 /// The maximum number of records that the replica thread writes and syncs itself while the storage
 /// thread is idle.
@@ -312,8 +310,6 @@ impl LogSyncer {
 
     /// Executes all jobs on this thread. Breaks if the thread must stop.
     fn run_to_end(&mut self) -> ControlFlow<()> {
-        let bytes = self.unwritten_bytes.load(Ordering::Relaxed);
-        make_room_for_write(&self.shared, bytes as u64);
         loop {
             let began = Instant::now();
             match or_abort(self.worker.run(&mut self.jobs, &mut self.host)) {
@@ -334,8 +330,6 @@ impl LogSyncer {
         self.publish_health();
         match completion {
             Some(Completion::Event(event)) => {
-                // The job may have truncated or replaced the log.
-                *self.shared.log_index.lock() = LogIndex::default();
                 if let roo_zab::Event::SnapshotInstalled { zxid, .. } = event {
                     self.note_durable(zxid);
                 } else if let roo_zab::Event::EpochDurable { .. } = event {
@@ -370,10 +364,6 @@ impl LogSyncer {
         if self.worker.keeps_log() {
             self.measure_sync(batch, began.elapsed());
             self.note_durable(last);
-            self.shared
-                .log_index
-                .lock()
-                .push(last, self.worker.store().log().end());
             if let Some(backup) = &self.shared.backup {
                 backup.add_logged_bytes(bytes as u64);
             }

@@ -18,7 +18,7 @@ use roo_store::disk::OpenMode;
 use roo_store::file_name::{Compression, list_logs};
 use roo_store::log::record::Batch;
 use roo_store::log::writer::{LogOptions, LogWriter};
-use roo_store::retention::{Exemptions, NeededLogs, PurgeReport, purge};
+use roo_store::retention::{Exemptions, PurgeReport, UnsavedLogs, purge};
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 
@@ -179,8 +179,7 @@ impl TestServer {
         let (after, max_bytes) = (Zxid(saved), 0);
         let spared = Exemptions {
             upto: Some(Zxid(spared)),
-            unsaved: Some(NeededLogs { after, max_bytes }),
-            history: None,
+            unsaved: Some(UnsavedLogs { after, max_bytes }),
         };
         purge(self.disk.as_ref(), &self.dir, 3, spared).unwrap()
     }

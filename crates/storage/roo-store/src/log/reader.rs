@@ -245,7 +245,7 @@ impl FileReader {
     }
 
     /// Continues reading at `offset`, where a record must begin.
-    pub fn skip_to(&mut self, offset: u64) {
+    fn skip_to(&mut self, offset: u64) {
         self.start = 0;
         self.end = 0;
         self.offset = offset;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
 
-use super::LogOffset;
 use crate::disk::{Disk, OpenMode};
 use crate::encryption::FileCipher;
 use crate::error::{IoContext, StoreError};
@@ -58,8 +57,6 @@ const PADDING_MARGIN: u64 = 4096;
 pub(super) const MAX_WRITE_BYTES: usize = 1 << 20;
 
 struct OpenLog {
-    /// The zxid in its name.
-    first: Zxid,
     path: PathBuf,
     file: AppendFile,
     cipher: Option<FileCipher>,
@@ -229,7 +226,6 @@ impl LogWriter {
         };
         let size = file.end().max(filled);
         Ok(OpenLog {
-            first,
             filled,
             path,
             file,
@@ -249,15 +245,6 @@ impl LogWriter {
         file.append(header).ok()?;
         self.disk.rename(&self.next.path, path).ok()?;
         Some((file, size))
-    }
-
-    /// Where the records of the open file end.
-    #[must_use]
-    pub fn end(&self) -> Option<LogOffset> {
-        self.open.as_ref().map(|log| LogOffset {
-            file: log.first,
-            offset: log.file.end(),
-        })
     }
 
     /// Returns the filler for the next logs, unless the options make it useless. Only one may exist.

@@ -16,7 +16,9 @@ fn peak_mb(server: &Server) -> u64 {
 #[test]
 fn a_session_below_a_long_name_ends_and_is_replayed_in_little_memory() {
     // The second start also loads most of the nodes from a snapshot.
-    let (dir, server) = standalone("forceSync=no\nsnapCount=400\nmemoryLimitBytes=176000000\n");
+    let (dir, server) = standalone(
+        "forceSync=no\nsnapCount=400\nmemoryLimitBytes=176000000\nchangeHistoryBytes=4194304\n",
+    );
     let connect =
         |server: &Server| Client::connect(server.address, &ConnectRequest::default()).unwrap();
     let mut client = connect(&server);
