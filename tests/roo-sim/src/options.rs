@@ -293,7 +293,7 @@ impl Options {
     pub const fn priority(&self, server: ServerId) -> u32 {
         match self.has_priorities {
             true => ((self.seed + server.0.unsigned_abs()) % 3) as u32,
-            false => roo_zab::config::DEFAULT_PRIORITY,
+            false => roo_proto::settings::DEFAULT_PRIORITY,
         }
     }
 

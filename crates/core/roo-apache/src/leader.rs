@@ -278,7 +278,7 @@ fn follower_info(packet: &Packet, info: Option<LearnerInfo>) -> Message {
             RecoveryStatus::Intact
         },
         kind: PeerKind::Apache,
-        priority: roo_zab::config::DEFAULT_PRIORITY,
+        priority: roo_proto::settings::DEFAULT_PRIORITY,
         configured: None,
     }
 }

@@ -19,7 +19,7 @@
 //! - [`quorum`][]: what the servers of an Apache ensemble send to each other
 //! - [`recovery`][]: the state of a server that can't trust its files
 //! - [`lineage`][]: whether one server's history contains another's
-//! - [`properties`][]: the syntax of configuration files
+//! - [`properties`][]: the syntax of configuration files; [`settings`]: values in them
 //! - [`chunk_pool`][]: memory for short-lived buffers
 //! - [`feature`][]: the error for a Cargo feature that a build doesn't have
 
@@ -55,5 +55,6 @@ pub mod quota;
 pub mod recovery;
 pub mod reply;
 pub mod request;
+pub mod settings;
 pub mod stat;
 pub mod txn;

@@ -1,5 +1,6 @@
 //! The replica's settings.
 
+use roo_proto::settings::ReadMode;
 use roo_state::prepare::PrepareRules;
 
 use crate::reaper::ReaperRules;
@@ -55,17 +56,4 @@ pub enum LocalSessions {
     On,
     /// New sessions are local, and become global when they create an ephemeral node.
     Upgrading,
-}
-
-/// The consistency of reads (`readMode`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum ReadMode {
-    /// Reads use the state of the client's server, like in Apache ZooKeeper.
-    #[default]
-    Local,
-    /// Reads see everything that the leader has committed. They can still be stale if the leader
-    /// has been replaced and doesn't know it yet.
-    Leader,
-    /// Reads are linearizable: a quorum confirms that the leader still leads.
-    Quorum,
 }

@@ -9,6 +9,7 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_proto::op_code;
 use roo_proto::request;
+use roo_proto::settings::ReadMode;
 use roo_proto::txn::{Txn, TxnHeader};
 use roo_state::prepare::PreparedTxn;
 use roo_state::state::State;
@@ -17,7 +18,6 @@ use roo_zab::message::LinkId;
 use roo_zab::{MemberChange, MemberStep, Zab};
 
 use crate::config::LocalSessions;
-use crate::config::ReadMode;
 use crate::effect::Effect;
 use crate::lease::LeaseHolder;
 use crate::local_sessions::creates_ephemeral;

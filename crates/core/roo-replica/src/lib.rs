@@ -56,7 +56,7 @@ pub mod session_keys;
 pub mod sessions;
 mod snapshotting;
 
-pub use config::{Config, LocalSessions, ReadMode};
+pub use config::{Config, LocalSessions};
 pub use effect::Role;
 pub use replica::Replica;
 

@@ -27,6 +27,7 @@ use roo_proto::jute;
 use roo_proto::lineage::Lineage;
 use roo_proto::op_code;
 use roo_proto::recovery::WitnessedZxids;
+use roo_proto::settings::ReadMode;
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
 use roo_state::prepare::PrepareRules;
 use roo_state::rules::Rules;
@@ -37,7 +38,6 @@ use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 use roo_zab::{Message, Notification, Proposal, Zab};
 
-use crate::config::ReadMode;
 use crate::effect::{ClientEffect, CloseReason, Deliveries, Effect, OrderedRead};
 use crate::event::ReadIndexRequest;
 use crate::event::{ConnId, Connect, Event, OrderedRequest};

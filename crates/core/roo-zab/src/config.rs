@@ -58,9 +58,6 @@ pub struct Config {
     pub is_unlisted_observer: bool,
 }
 
-/// The default of `leaderPriority`.
-pub const DEFAULT_PRIORITY: u32 = 1;
-
 impl Config {
     /// `syncLimit` in ms.
     #[must_use]

@@ -13,9 +13,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use roo_peer::Listen;
 use roo_proto::ensemble::{Ensemble, parse_text_version, text_version};
 use roo_proto::ids::ServerId;
+use roo_proto::settings::Listen;
 use roo_store::disk::OsDisk;
 use roo_store::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
 use roo_store::error::StoreError;

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use roo_peer::BindAttempts;
 use roo_proto::ensemble::{Endpoints, Ensemble, Member, MemberRole};
 use roo_proto::ids::ServerId;
-use roo_replica::ReadMode;
+use roo_proto::settings::{BindAttempts, DEFAULT_PRIORITY, ReadMode};
 
 use super::dynamic::ConfigFiles;
 use super::peer_login::PeerLoginConfig;
@@ -129,7 +128,7 @@ settings! {
             within(0..);
         /// A leader hands over to a follower with a higher number. With 0, it does so as soon as
         /// possible.
-        "leaderPriority" => leader_priority: u32 = roo_zab::config::DEFAULT_PRIORITY, within(0..), "1";
+        "leaderPriority" => leader_priority: u32 = DEFAULT_PRIORITY, within(0..), "1";
         /// `no` makes the leader reject clients.
         "leaderServes" => leader_serves: bool = true, yes_or_no, "yes";
         /// Makes an observer write logs and snapshots.

@@ -37,5 +37,5 @@ pub use events::{
 };
 pub use limits::BACK_OFF_MAX;
 pub use links::PeerLinks;
-pub use parameters::{BindAttempts, Joiners, Listen, Parameters};
+pub use parameters::{Joiners, Parameters};
 pub use tls::PeerTls;

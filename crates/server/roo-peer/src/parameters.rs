@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use roo_proto::ids::ServerId;
+use roo_proto::settings::{BindAttempts, Listen};
 
 use crate::events::ClientPortNumbers;
 use crate::limits::ELECTION_REPLY_TIMEOUT;
@@ -56,27 +57,6 @@ pub struct Parameters {
     /// The port on which followers serve observers. As a voter, this server listens on it; as an
     /// observer, it dials it on Apache ZooKeeper followers. Key `observerMasterPort`.
     pub observer_master_port: Option<u16>,
-}
-
-/// How many times a server tries to bind its port.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BindAttempts {
-    /// Until its name resolves to an address of this host; but only a few times if the port is in
-    /// use.
-    Auto,
-    /// This many times, whatever the error.
-    Exactly(u32),
-    /// Until it succeeds, whatever the error.
-    Unlimited,
-}
-
-/// The addresses on which a server listens for other servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Listen {
-    /// The addresses in the server's own `server.N` line.
-    OwnAddresses,
-    /// All interfaces, with the ports in the server's own `server.N` line.
-    AllInterfaces,
 }
 
 /// Whether servers outside the active ensemble may connect.

@@ -51,6 +51,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress};
 use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::settings::{BindAttempts, Listen};
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader};
 use roo_testkit::servers::free_port;
 use roo_testkit::wait::{LONG_TIMEOUT, SHORT_TIMEOUT, WAIT_TIMEOUT, await_value};
@@ -58,8 +59,7 @@ use roo_zab::Notification;
 use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 
 use crate::{
-    BindAttempts, ClusterId, Joiners, Listen, Parameters, PeerEvent, PeerEvents, PeerLinks,
-    PeerTls, RefusalReason,
+    ClusterId, Joiners, Parameters, PeerEvent, PeerEvents, PeerLinks, PeerTls, RefusalReason,
 };
 
 /// The events that the test hasn't taken yet.

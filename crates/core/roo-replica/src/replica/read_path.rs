@@ -13,11 +13,11 @@ use roo_proto::ids::Zxid;
 use roo_proto::op_code;
 use roo_proto::reply;
 use roo_proto::request::{self, BadRequest};
+use roo_proto::settings::ReadMode;
 use roo_state::state::State;
 
 use super::Replica;
 use super::roles::RoleState;
-use crate::config::ReadMode;
 use crate::effect::{CloseReason, Deliveries, Effect, OrderedRead};
 use crate::event::OrderedRequest;
 use crate::event::ReadIndexRequest;

@@ -9,11 +9,12 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::SessionId;
 use roo_proto::op_code;
 use roo_proto::request;
+use roo_proto::settings::ReadMode;
 use roo_state::state::State;
 
 use super::Replica;
 use super::roles::RoleState;
-use crate::config::{LocalSessions, ReadMode};
+use crate::config::LocalSessions;
 use crate::effect::CloseReason;
 use crate::event::OrderedRequest;
 use crate::leader::Leader;

@@ -6,11 +6,11 @@ use std::io;
 use std::path::Path;
 
 use roo_base::ownership;
-use roo_peer::Listen;
 use roo_proto::ensemble::{
     Ensemble, EnsembleError, Member, MemberRole, parse_member, parse_text_version,
 };
 use roo_proto::ids::ServerId;
+use roo_proto::settings::Listen;
 use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::meta;

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use roo_proto::settings::BindAttempts;
 use tokio::time::sleep;
 
 use super::accept::handle_connection;
 use super::dial::dial_members;
 use crate::error::StartError;
 use crate::events::PeerEvent;
-use crate::parameters::{BindAttempts, Joiners, Parameters};
+use crate::parameters::{Joiners, Parameters};
 use crate::transport::Shared;
 use crate::transport::listen::{BIND_RETRY_PAUSE, Port, listen};
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use roo_proto::ensemble::{Ensemble, PeerAddress};
 use roo_proto::ids::ServerId;
+use roo_proto::settings::Listen;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::time::sleep;
@@ -16,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use super::Shared;
 use super::accept::Inbound;
 use crate::error::StartError;
-use crate::parameters::Listen;
 
 /// The pause between two attempts to bind.
 pub(crate) const BIND_RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -11,9 +11,10 @@ use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership::with_configured_servers;
 use roo_peer::login::Logins;
 use roo_peer::secret::SecretConfig;
-use roo_peer::{ClientPortNumbers, Joiners, Listen, Parameters, PeerEvents, PeerLinks};
+use roo_peer::{ClientPortNumbers, Joiners, Parameters, PeerEvents, PeerLinks};
 use roo_proto::ensemble::{Ensemble, fingerprint};
 use roo_proto::ids::ServerId;
+use roo_proto::settings::Listen;
 use roo_replica::{Config as ReplicaConfig, LocalSessions};
 use roo_zab::config::Config as ZabConfig;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use roo_config::ServerConfig;
 use roo_config::parse::Settings;
-use roo_replica::ReadMode;
+use roo_proto::settings::ReadMode;
 use roo_server::server::RunningServer;
 use roo_testkit::proxy::Proxy;
 use roo_testkit::servers::{await_mode, free_address};

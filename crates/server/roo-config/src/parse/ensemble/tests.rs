@@ -1,8 +1,7 @@
 use std::fs;
 use std::path::Path;
 
-use roo_peer::BindAttempts;
-use roo_replica::ReadMode;
+use roo_proto::settings::{BindAttempts, ReadMode};
 
 use super::*;
 use crate::ServerConfig;
