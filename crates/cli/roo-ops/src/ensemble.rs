@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use roo_config::peer_secret::Secret;
+use roo_credentials::peer_secret::Secret;
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use roo_config::peer_secret::Secret;
 use roo_credentials::host_dir::{CA, HostDir};
 use roo_credentials::join::{Grant, JoinRequest, Token, hash};
+use roo_credentials::peer_secret::Secret;
 use roo_credentials::random_text;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;

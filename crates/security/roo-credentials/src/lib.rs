@@ -3,10 +3,13 @@
 //! - [`admin_token`][]: lets users who can read a server's data directory run its admin commands
 //! - [`host_dir`][]: the files that `roo init` and `roo join` create, and the renewal of certificates
 //! - [`join`][]: tokens and messages with which a host joins
+//! - [`peer_secret`] and [`peer_tls`]: how servers authenticate each other
 
 pub mod admin_token;
 pub mod host_dir;
 pub mod join;
+pub mod peer_secret;
+pub mod peer_tls;
 
 use std::io;
 

@@ -12,7 +12,7 @@
 //! - [`parse`][]: builds a [`ServerConfig`]
 //! - [`exposure`][]: what a configuration leaves open
 //! - [`dynamic`][]: the files that record changes of the ensemble
-//! - [`encryption_keys`], [`peer_secret`] and [`peer_certificates`]: the secrets that settings name
+//! - [`encryption_keys`] and [`peer_certificates`]: the secrets that settings name
 
 pub mod admin;
 pub mod audit;
@@ -33,7 +33,6 @@ pub mod metrics;
 pub mod parse;
 pub mod peer_certificates;
 pub mod peer_login;
-pub mod peer_secret;
 pub mod peer_tls;
 pub mod pki;
 pub mod port;

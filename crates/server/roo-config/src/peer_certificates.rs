@@ -5,9 +5,8 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use roo_peer::PeerTls;
-use roo_peer::tls::{CheckedNames, Credentials, describe_name_mismatch};
+use parking_lot::{Mutex, RwLock};
+use roo_credentials::peer_tls::{CheckedNames, Credentials, Encryption, describe_name_mismatch};
 use roo_proto::ensemble::Member;
 use roo_proto::ids::ServerId;
 use roo_tls::{ClientAuth, ClientTls, Expiry, ServerTls, Tls, TlsError, Warning, names};
@@ -16,11 +15,13 @@ use crate::peer_tls::PeerTlsConfig;
 
 /// This server's certificates for incoming and outgoing peer connections.
 pub struct PeerCertificates {
-    /// The certificates in use, which may be older than the files, and when the first one expires.
-    in_use: Mutex<(Credentials, Option<Expiry>)>,
+    pub encryption: Encryption,
+    /// The certificates in use, which may be older than the files. [`Self::reload`] replaces them.
+    pub in_use: Arc<RwLock<Credentials>>,
+    /// When the first of them expires.
+    expiry: Mutex<Option<Expiry>>,
     server: ServerTls,
     client: ClientTls,
-    links: PeerTls,
     local_member: LocalMember,
 }
 
@@ -36,7 +37,7 @@ struct LocalMember {
 impl fmt::Debug for PeerCertificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PeerCertificates")
-            .field("links", &self.links)
+            .field("encryption", &self.encryption)
             .finish_non_exhaustive()
     }
 }
@@ -89,20 +90,14 @@ impl PeerCertificates {
             checked,
         };
         let credentials = own.credentials(&server, &client)?;
-        let links = PeerTls::new(encryption, checked, credentials.clone());
         Ok(Some(Arc::new(Self {
-            in_use: Mutex::new((credentials, first_expiry(&server, &client))),
+            encryption,
+            in_use: Arc::new(RwLock::new(credentials)),
+            expiry: Mutex::new(first_expiry(&server, &client)),
             server,
             client,
-            links,
             local_member: own,
         })))
-    }
-
-    /// The TLS configuration for peer links. [`PeerCertificates::reload`] updates it in place.
-    #[must_use]
-    pub fn links(&self) -> PeerTls {
-        self.links.clone()
     }
 
     /// Reads the files again, and returns whether they have changed. New connections use the new
@@ -116,14 +111,14 @@ impl PeerCertificates {
         self.server.reload()?;
         self.client.reload()?;
         let credentials = self.local_member.credentials(&self.server, &self.client)?;
-        let mut in_use = self.in_use.lock();
-        if Arc::ptr_eq(&in_use.0.server, &credentials.server)
-            && Arc::ptr_eq(&in_use.0.client, &credentials.client)
+        let mut in_use = self.in_use.write();
+        if Arc::ptr_eq(&in_use.server, &credentials.server)
+            && Arc::ptr_eq(&in_use.client, &credentials.client)
         {
             return Ok(false);
         }
-        self.links.replace(credentials.clone());
-        *in_use = (credentials, first_expiry(&self.server, &self.client));
+        *in_use = credentials;
+        *self.expiry.lock() = first_expiry(&self.server, &self.client);
         Ok(true)
     }
 
@@ -140,7 +135,7 @@ impl PeerCertificates {
     /// When the first of the certificates in use expires.
     #[must_use]
     pub fn expires_at(&self) -> Option<Expiry> {
-        self.in_use.lock().1
+        *self.expiry.lock()
     }
 }
 

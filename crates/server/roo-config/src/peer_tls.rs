@@ -1,6 +1,6 @@
 //! Settings for TLS between the servers of an ensemble.
 
-use roo_peer::tls::{CheckedNames, Encryption};
+use roo_credentials::peer_tls::{CheckedNames, Encryption};
 use roo_tls::{ClientAuth, TlsSettings};
 
 use super::read::flag;
@@ -91,7 +91,7 @@ impl PeerTlsConfig {
     }
 
     /// The settings for both ends of a connection. The names in certificates are checked by
-    /// [`roo_peer`], which knows the members.
+    /// `roo-peer`, which knows the members.
     #[must_use]
     pub fn tls_settings(&self) -> TlsSettings {
         TlsSettings {

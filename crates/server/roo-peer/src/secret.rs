@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use parking_lot::Mutex;
+use roo_credentials::peer_secret::{MAX_KEYS, Secret};
 use roo_proto::ids::ServerId;
 use sha2::Sha256;
 use tokio::sync::Notify;
@@ -22,77 +23,10 @@ use tokio::sync::Notify;
 use crate::stream::Purpose;
 use crate::tls::Binding;
 
-/// Minimum length of a secret, in characters.
-pub const MIN_CHARACTERS: usize = 32;
-/// Maximum number of secrets in a file: the new one, and old ones while it is being introduced.
-const MAX_KEYS: usize = 4;
 const LABEL: &[u8] = b"RooKeeper peer 1";
 
 /// A random number that is used only once.
 pub(crate) type Nonce = [u8; 32];
-
-/// The content of a `roo.secret` file. Two servers need only one line in common, so the secret can
-/// be replaced one server at a time.
-#[derive(Clone)]
-pub struct Secret(Vec<Vec<u8>>);
-
-/// Why a text doesn't contain a valid secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SecretError {
-    /// All lines are empty.
-    #[error("the file is empty")]
-    Empty,
-    /// The secret is too short and could be guessed.
-    #[error("a secret has {0} characters, at least {MIN_CHARACTERS} are required")]
-    Short(usize),
-    /// The text is too long to be a secret file.
-    #[error("the file has more than {MAX_KEYS} lines")]
-    Long,
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(..)")
-    }
-}
-
-impl Secret {
-    /// Parses the text of a file. Ignores empty lines, and spaces around a secret.
-    ///
-    /// # Errors
-    ///
-    /// See [`SecretError`].
-    pub fn parse(text: &str) -> Result<Self, SecretError> {
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-        let keys: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
-        if keys.is_empty() {
-            return Err(SecretError::Empty);
-        }
-        if keys.len() > MAX_KEYS {
-            return Err(SecretError::Long);
-        }
-        if let Some(short) = keys.iter().map(|key| key.chars().count()).min()
-            && short < MIN_CHARACTERS
-        {
-            return Err(SecretError::Short(short));
-        }
-        Ok(Self(keys.into_iter().map(|key| key.into()).collect()))
-    }
-
-    /// The secrets in the file, one per line.
-    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().map(Vec::as_slice)
-    }
-
-    /// Generates a random secret, as the text of a file.
-    ///
-    /// # Errors
-    ///
-    /// If the system can't provide random numbers.
-    pub fn generate() -> std::io::Result<String> {
-        Ok(hex::encode(nonce()?) + "\n")
-    }
-}
 
 /// Random bytes.
 pub(crate) fn nonce() -> std::io::Result<Nonce> {
@@ -146,15 +80,10 @@ impl Exchange {
         }
         Some(mac)
     }
-}
 
-impl Secret {
     /// Returns a proof for each secret in the file.
-    pub(crate) fn prove(&self, side: Side, exchange: &Exchange) -> Vec<Vec<u8>> {
-        let macs = self
-            .0
-            .iter()
-            .filter_map(|key| exchange.compute_mac(key, side));
+    pub(crate) fn prove(&self, side: Side, secret: &Secret) -> Vec<Vec<u8>> {
+        let macs = secret.keys().filter_map(|key| self.compute_mac(key, side));
         macs.map(|mac| mac.finalize().into_bytes().to_vec())
             .collect()
     }
@@ -163,18 +92,16 @@ impl Secret {
     pub(crate) fn matching_keys(
         &self,
         side: Side,
-        exchange: &Exchange,
+        secret: &Secret,
         proof: &[Vec<u8>],
-    ) -> Option<Self> {
-        let is_proved = |key: &&Vec<u8>| {
+    ) -> Option<Secret> {
+        secret.filter(|key| {
             proof.iter().take(MAX_KEYS).any(|proof| {
-                let mac = exchange.compute_mac(key, side);
+                let mac = self.compute_mac(key, side);
                 // Compares in constant time.
                 mac.is_some_and(|mac| mac.verify_slice(proof).is_ok())
             })
-        };
-        let common: Vec<_> = self.0.iter().filter(is_proved).cloned().collect();
-        (!common.is_empty()).then_some(Self(common))
+        })
     }
 }
 

@@ -12,11 +12,12 @@ use std::net::{Shutdown, SocketAddr};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use roo_credentials::peer_tls::{CheckedNames, Credentials, Encryption, describe_name_mismatch};
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
 use roo_tls::{Names, explain, names};
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
+use rustls::{AlertDescription, CertificateError};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -39,40 +40,6 @@ pub(crate) const ALERT: u8 = 21;
 const REQUIRES_TLS: [u8; 7] = [ALERT, 3, 3, 0, 2, 2, 70];
 /// The TLS exporter label for deriving a connection's [`Binding`].
 const BINDING_LABEL: &[u8] = b"EXPORTER-RooKeeper-peer";
-
-/// How many characters of the names in a certificate to show.
-const MAX_LOGGED_NAME_CHARS: usize = 200;
-
-/// Which connections between servers are encrypted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encryption {
-    /// This server dials without TLS, but accepts both (`portUnification` without `sslQuorum`).
-    Accepted,
-    /// This server dials with TLS, and accepts both (`portUnification` and `sslQuorum`).
-    Preferred,
-    /// This server only dials and accepts TLS (`sslQuorum` without `portUnification`).
-    Required,
-}
-
-/// On which connections the peer's certificate must name a host in the peer's `server.N` line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckedNames {
-    /// On incoming and outgoing connections.
-    All,
-    /// Only on outgoing connections.
-    Dialled,
-    /// On none: any certificate from a trusted authority is enough.
-    None,
-}
-
-/// The keys and certificates for both ends of a connection.
-#[derive(Clone, Debug)]
-pub struct Credentials {
-    /// For incoming connections. Verifies the peer's certificate, but not its host names.
-    pub server: Arc<ServerConfig>,
-    /// For outgoing connections. Verifies the peer's certificate, but not its host names.
-    pub client: Arc<ClientConfig>,
-}
 
 /// How this server uses TLS with other servers (Java: `ssl.quorum.*`, `sslQuorum`).
 #[derive(Clone, Debug)]
@@ -102,22 +69,18 @@ pub(crate) struct TlsPeer {
 }
 
 impl PeerTls {
+    /// The caller may replace `credentials` at any time. That only affects new connections.
     #[must_use]
-    pub fn new(
+    pub const fn new(
         encryption: Encryption,
         checked_names: CheckedNames,
-        credentials: Credentials,
+        credentials: Arc<RwLock<Credentials>>,
     ) -> Self {
         Self {
             encryption,
             checked_names,
-            credentials: Arc::new(RwLock::new(credentials)),
+            credentials,
         }
-    }
-
-    /// Uses other keys and certificates for new connections. Existing ones continue.
-    pub fn replace(&self, credentials: Credentials) {
-        *self.credentials.write() = credentials;
     }
 
     /// Encrypts a connection to a member, unless this server dials without TLS.
@@ -382,43 +345,6 @@ pub(crate) fn inbound_name_mismatch(
         reason: RefusalReason::WrongCertificate,
         text: format!("server {} at {remote} is refused: {problem}", from.0),
     }
-}
-
-/// What is wrong with the names in a server's certificate, and what to do.
-#[must_use]
-pub fn describe_name_mismatch(
-    id: ServerId,
-    member: Option<&Member>,
-    names: Option<&Names>,
-) -> String {
-    let names = format_names(names);
-    let Some(member) = member else {
-        return format!(
-            "its certificate is for {names}, and there is no server.{} line yet that could name \
-             it: if it's a new server, run `roo member add` or `roo member replace`, or give all \
-             servers a shared secret",
-            id.0
-        );
-    };
-    let hosts = member.addresses.iter().map(|it| it.host.as_str());
-    let hosts: Vec<_> = hosts.collect();
-    format!(
-        "its certificate is for {names}, not for {} as in the server.{} line: issue one with \
-         that name or, if the server has moved to another host, run `roo member replace`",
-        hosts.join(" or "),
-        id.0
-    )
-}
-
-/// The names in a certificate, for one line of the log.
-fn format_names(names: Option<&Names>) -> String {
-    let names: Vec<_> = names.into_iter().flat_map(Names::iter).collect();
-    if names.is_empty() {
-        return "nobody".into();
-    }
-    let text = names.join(", ");
-    let text = text.chars().filter(|c| !c.is_control());
-    text.take(MAX_LOGGED_NAME_CHARS).collect()
 }
 
 /// Why a handshake failed, for operators.

@@ -1,11 +1,13 @@
-//! Finds out who a client is. [`crate::access`] decides what it may do.
+//! Finds out who a client or another server is. [`crate::access`] decides what it may do.
 //!
 //! - [`auth`][]: the identities of clients
 //! - [`login_throttle`][]: slows down the guessing of passwords
 //! - [`kerberos`][]: the server's keytab
 //! - [`acceptor`][]: TLS handshakes, and the identities that certificates prove
+//! - [`peer_secret`][]: loads the secret that identifies the other servers
 
 pub mod acceptor;
 pub mod auth;
 pub mod kerberos;
 pub mod login_throttle;
+pub mod peer_secret;

@@ -4,13 +4,13 @@ use std::io;
 
 use roo_base::ownership;
 use roo_config::encryption_keys::KeyError;
-use roo_config::peer_secret::SecretError;
 use roo_kerberos::system::SystemError;
 use roo_store::error::StoreError;
 use roo_telemetry::audit::writer::AuditError;
 use thiserror::Error;
 
 use crate::client::listener::ListenError;
+use crate::security::peer_secret::SecretError;
 
 /// Why a server cannot start.
 #[derive(Debug, Error)]

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use roo_peer::secret::{ProvenServers, Secret, SecretConfig};
+use roo_credentials::peer_secret::Secret;
+use roo_peer::secret::{ProvenServers, SecretConfig};
 use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
 use roo_proto::ensemble::{Ensemble, parse_member};
 use roo_proto::ids::{ServerId, Zxid};

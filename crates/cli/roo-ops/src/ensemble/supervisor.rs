@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 
 use anyhow::{Context, Result};
-use roo_config::peer_secret::{SECRET_FILE, Secret};
+use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use rustix::process::Signal;
 
 use super::state_file;

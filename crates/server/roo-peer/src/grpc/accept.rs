@@ -362,15 +362,12 @@ impl Acceptor {
             Some(Kind::Proof(proof)) => decode::proof(&proof),
             _ => Vec::new(),
         };
-        let Some(common) = policy
-            .secret
-            .matching_keys(Side::Dialler, &exchange, &proof)
-        else {
+        let Some(common) = exchange.matching_keys(Side::Dialler, &policy.secret, &proof) else {
             let local = self.shared.local.lock().clone();
             let refused = self.refusal(RefusalReason::WrongSecret, &local, their_hello);
             return Err(AuthError::Refused(refused));
         };
-        Ok(common.prove(Side::Acceptor, &exchange))
+        Ok(exchange.prove(Side::Acceptor, &common))
     }
 
     /// Runs the SASL exchange with a caller, and returns the final token to send to it. `None` if

@@ -201,7 +201,7 @@ impl Handshake<'_> {
                     if exchange.is_none() =>
                 {
                     let it = self.exchange(nonce, decode::nonce(&challenge.nonce)?);
-                    let proof = policy.secret.prove(Side::Dialler, &it);
+                    let proof = it.prove(Side::Dialler, &policy.secret);
                     exchange = Some(it);
                     Some(encode::proof(proof))
                 }
@@ -418,10 +418,8 @@ fn check_trust(
     exchange: Option<&Exchange>,
     login: Option<OwnLogin>,
 ) -> Result<(), Refusal> {
-    let proves = |policy: &SecretPolicy, it| {
-        let common = policy
-            .secret
-            .matching_keys(Side::Acceptor, it, &their_hello.proof);
+    let proves = |policy: &SecretPolicy, it: &Exchange| {
+        let common = it.matching_keys(Side::Acceptor, &policy.secret, &their_hello.proof);
         common.is_some()
     };
     let is_proved = match (&shared.secret_policy, exchange) {

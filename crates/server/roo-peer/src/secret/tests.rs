@@ -28,47 +28,18 @@ fn new_policy(persist: impl Fn(&ProvenServers) + Send + Sync + 'static) -> Secre
 }
 
 fn accepts(by: &Secret, from: &Secret) -> bool {
-    let proof = from.prove(Side::Dialler, &exchange());
-    by.matching_keys(Side::Dialler, &exchange(), &proof)
+    let proof = exchange().prove(Side::Dialler, from);
+    exchange()
+        .matching_keys(Side::Dialler, by, &proof)
         .is_some()
-}
-
-#[test]
-fn a_final_newline_in_the_file_is_ignored() {
-    for text in [
-        OLD.to_owned(),
-        format!("{OLD}\n"),
-        format!("\u{feff} {OLD}\r\n\r\n"),
-    ] {
-        assert!(accepts(&secret(OLD), &secret(&text)));
-    }
-    let generated = Secret::generate().unwrap();
-    assert_eq!(generated.len(), 65);
-    assert_ne!(generated, Secret::generate().unwrap());
-    assert!(Secret::parse(&generated).is_ok());
-}
-
-#[test]
-fn guessable_secrets_are_refused() {
-    let error = |text: &str| Secret::parse(text).unwrap_err();
-    assert_eq!(error(" \n"), SecretError::Empty);
-    assert_eq!(error("changeit"), SecretError::Short(8));
-    assert_eq!(error(&format!("{OLD}\nx")), SecretError::Short(1));
-    assert_eq!(error(&format!("{OLD}\n").repeat(5)), SecretError::Long);
-}
-
-#[test]
-fn a_secret_is_never_shown() {
-    let text = format!("{:?}", secret(OLD));
-    assert_eq!(text, "Secret(..)");
 }
 
 #[test]
 fn a_proof_is_for_one_stream_and_one_side() {
     let (secret, exchange) = (secret(OLD), exchange());
-    let proof = secret.prove(Side::Dialler, &exchange);
+    let proof = exchange.prove(Side::Dialler, &secret);
     let refuses =
-        |side, exchange: &Exchange| secret.matching_keys(side, exchange, &proof).is_none();
+        |side, exchange: &Exchange| exchange.matching_keys(side, &secret, &proof).is_none();
     assert!(!refuses(Side::Dialler, &exchange));
     assert!(refuses(Side::Acceptor, &exchange), "reflected");
     let changes: [(_, fn(&mut Exchange)); 6] = [
@@ -91,8 +62,8 @@ fn a_proof_is_for_one_stream_and_one_side() {
         &[vec![0; 32]],
     ] {
         assert!(
-            secret
-                .matching_keys(Side::Dialler, &exchange, wrong)
+            exchange
+                .matching_keys(Side::Dialler, &secret, wrong)
                 .is_none()
         );
     }

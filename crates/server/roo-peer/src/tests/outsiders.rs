@@ -1,9 +1,11 @@
 //! Tests of the shared secret, and of floods of unidentified connections.
 
+use roo_credentials::peer_secret::Secret;
+
 use roo_testkit::wait::await_true;
 
 use super::*;
-use crate::secret::{ProvenServers, Secret, SecretConfig};
+use crate::secret::{ProvenServers, SecretConfig};
 
 pub(super) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "fedcba9876543210fedcba9876543210";

@@ -1,16 +1,17 @@
 //! Tests of TLS between servers.
 
+use parking_lot::RwLock;
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer,
     KeyPair, NameConstraints,
 };
+use roo_credentials::peer_tls::{CheckedNames, Credentials, Encryption};
 use roo_tls::pki::{Authority, Request, Usage};
 use roo_tls::{ClientTls, ServerTls, StoreSettings, TlsSettings};
 
 use super::certificates::{Configurations, Trusted, always, until_day};
 use super::outsiders::{SECRET, with_secret};
 use super::*;
-use crate::tls::{CheckedNames, Credentials, Encryption};
 
 pub(super) const HERE: &[&str] = &["127.0.0.1"];
 
@@ -22,7 +23,8 @@ fn credentials((server, client): &Configurations) -> Credentials {
 }
 
 fn tls(own: &Configurations, encryption: Encryption, checked: CheckedNames) -> Option<PeerTls> {
-    Some(PeerTls::new(encryption, checked, credentials(own)))
+    let credentials = Arc::new(RwLock::new(credentials(own)));
+    Some(PeerTls::new(encryption, checked, credentials))
 }
 
 pub(super) fn strict(own: &Configurations) -> Option<PeerTls> {
@@ -228,21 +230,21 @@ fn a_joiner_needs_the_name_of_a_member_or_the_secret() {
 #[test]
 fn new_certificates_are_for_new_connections() {
     let (old, new) = (Trusted::new(), Trusted::new());
-    let mine = strict(&old.server(HERE)).unwrap();
-    let theirs = strict(&old.server(HERE)).unwrap();
-    let [one, two] = tls_pair(Some(mine.clone()), Some(theirs.clone()));
+    let [mine, theirs] = [(); 2].map(|()| Arc::new(RwLock::new(credentials(&old.server(HERE)))));
+    let tls = |own| PeerTls::new(Encryption::Required, CheckedNames::All, Arc::clone(own));
+    let [one, two] = tls_pair(Some(tls(&mine)), Some(tls(&theirs)));
     reachable(&one, 2);
     reachable(&two, 1);
     two.links.open(LinkId(2), ServerId(1));
     let received = |server: &Server| next!(server, PeerEvent::Received { .. });
     two.send_sync(2);
     received(&one);
-    mine.replace(credentials(&new.server(HERE)));
+    *mine.write() = credentials(&new.server(HERE));
     two.send_sync(2);
     received(&one);
     two.links.open(LinkId(4), ServerId(1));
     refusal(&two, RefusalReason::WrongCertificate, "");
-    theirs.replace(credentials(&new.server(HERE)));
+    *theirs.write() = credentials(&new.server(HERE));
     two.links.open(LinkId(6), ServerId(1));
     two.send_sync(6);
     received(&one);

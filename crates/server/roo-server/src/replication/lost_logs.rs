@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use roo_config::{ServerConfig, peer_secret};
+use roo_config::ServerConfig;
 use roo_node::start::Startup;
 use roo_peer::{ClusterId, PeerEvent, PeerEvents, PeerLinks};
 use roo_proto::ids::ServerId;
@@ -24,6 +24,7 @@ use roo_zab::PeerKind;
 use super::forced_recovery::messages::Answer;
 use super::forced_recovery::{SUMMARY, receive};
 use super::{member, peer_logins};
+use crate::security::peer_secret;
 use crate::start_error::StartError;
 
 /// How often to ask.

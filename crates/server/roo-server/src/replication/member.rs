@@ -11,7 +11,7 @@ use roo_config::ensemble::EnsembleConfig;
 use roo_node::membership::with_configured_servers;
 use roo_peer::login::Logins;
 use roo_peer::secret::SecretConfig;
-use roo_peer::{ClientPortNumbers, Joiners, Parameters, PeerEvents, PeerLinks};
+use roo_peer::{ClientPortNumbers, Joiners, Parameters, PeerEvents, PeerLinks, PeerTls};
 use roo_proto::ensemble::{Ensemble, fingerprint};
 use roo_proto::ids::ServerId;
 use roo_proto::settings::Listen;
@@ -189,7 +189,13 @@ pub(super) fn start_links(
     let servers = with_configured_servers(member.configured.as_ref(), &member.ensemble);
     let servers = with_pending_servers(pending_list(member), &servers);
     let certificates = member.certificates.as_ref();
-    let tls = certificates.map(|certificates| certificates.links());
+    let tls = certificates.map(|it| {
+        PeerTls::new(
+            it.encryption,
+            member.tls.checked_names(),
+            Arc::clone(&it.in_use),
+        )
+    });
     let links = PeerLinks::start(parameters, &servers, tls, events)?;
     if let Some(name) = &member.name {
         links.set_identity(fingerprint(name));

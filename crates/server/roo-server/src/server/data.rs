@@ -7,7 +7,7 @@ use std::sync::Arc;
 use roo_base::clock::Clock;
 use roo_base::random::random;
 use roo_config::ensemble::EnsembleConfig;
-use roo_config::{ServerConfig, encryption_keys, peer_secret};
+use roo_config::{ServerConfig, encryption_keys};
 use roo_credentials::admin_token::{AdminToken, TOKEN_FILE};
 use roo_node::start::{self, Environment, LoadedNode, OnDamage, Startup};
 use roo_peer::secret::SecretConfig;
@@ -23,6 +23,7 @@ use roo_store::small_file;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
+use crate::security::peer_secret;
 use crate::storage::loading::{LoadedState, TreeLoader};
 use crate::storage::{load_settings, node_config};
 

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use roo_config::ServerConfig;
-use roo_config::peer_secret::{self, SECRET_FILE, Secret};
+use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use roo_peer::secret::{ProvenServers, SecretConfig};
 use roo_replica::session_keys::SessionKeys;
 use roo_store::disk::Disk;
@@ -14,6 +14,7 @@ use roo_store::error::StoreError;
 use roo_store::small_file;
 
 use crate::replication::key_exchange;
+use crate::security::peer_secret;
 use crate::shared::session_secrets::SessionSecrets;
 use crate::start_error::StartError;
 

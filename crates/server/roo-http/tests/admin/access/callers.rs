@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use roo_config::peer_certificates::PeerCertificates;
 use roo_credentials::admin_token::{AdminToken, LOGIN_COMMAND, TOKEN_FILE};
-use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
+use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks, PeerTls};
 use roo_proto::ids::ServerId;
 use roo_proto::op_code;
 use roo_sasl::{ClientExchange, Credentials, Service, Step};
@@ -240,7 +240,12 @@ impl<'d> Caller<'d> {
             let mut config = member.tls.clone();
             config.ssl.key_store = Some(StoreSettings::at(self.server.dir.path().join(name)));
             let loaded = PeerCertificates::load(&config, ServerId(2), None, &mut Vec::new());
-            loaded.unwrap().unwrap().links()
+            let loaded = loaded.unwrap().unwrap();
+            PeerTls::new(
+                loaded.encryption,
+                config.checked_names(),
+                Arc::clone(&loaded.in_use),
+            )
         });
         let parameters = Parameters {
             handshake_timeout: LONG_TIMEOUT,

@@ -2,25 +2,21 @@
 //! proved to this one that they know it. Session passwords may depend on it, too.
 
 use std::io;
-
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_base::ownership;
-pub use roo_peer::secret::Secret;
+use roo_config::ServerConfig;
+use roo_config::ensemble::EnsembleConfig;
+use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use roo_peer::secret::{PersistProven, ProvenServers, SecretConfig};
 use roo_store::disk::{Disk, read_small};
 use roo_store::error::StoreError;
 use roo_store::{meta, small_file};
 use thiserror::Error;
 
-use crate::ServerConfig;
-use crate::ensemble::EnsembleConfig;
-
-/// The file with the secret, beside `myid`.
-pub const SECRET_FILE: &str = "roo.secret";
 /// The file that lists the servers that have proved that they know the secret, beside `myid`.
-pub const PROVEN_FILE: &str = "roo.proven";
+pub(crate) const PROVEN_FILE: &str = "roo.proven";
 /// The value of `peer.secretFile` that turns the secret off.
 const NO_SECRET: &str = "none";
 /// The size limit of the secret file and of [`PROVEN_FILE`].
@@ -39,7 +35,7 @@ pub enum SecretError {
         /// The file.
         path: PathBuf,
         /// What is wrong.
-        source: roo_peer::secret::SecretError,
+        source: roo_credentials::peer_secret::SecretError,
     },
     /// A file cannot be read.
     #[error("cannot read {}: {source}{}", path.display(), ownership::advice(path, source))]
@@ -73,7 +69,7 @@ pub enum SecretError {
 ///
 /// # Errors
 /// When a file cannot be read, or the secret is missing or too weak.
-pub fn load(
+pub(crate) fn load(
     disk: &Arc<dyn Disk>,
     config: &ServerConfig,
 ) -> Result<Option<SecretConfig>, SecretError> {
@@ -87,7 +83,7 @@ pub fn load(
 ///
 /// # Errors
 /// When the file cannot be read, or the secret is too weak.
-pub fn read(disk: &dyn Disk, config: &ServerConfig) -> Result<Option<Secret>, SecretError> {
+pub(crate) fn read(disk: &dyn Disk, config: &ServerConfig) -> Result<Option<Secret>, SecretError> {
     path(&config.data_dir, config.ensemble.as_ref()).map_or(Ok(None), |it| read_from(disk, &it))
 }
 
@@ -98,7 +94,7 @@ fn path(data_dir: &Path, member: Option<&EnsembleConfig>) -> Option<PathBuf> {
         .filter(|it| it != Path::new(NO_SECRET))
 }
 
-pub fn read_from(disk: &dyn Disk, path: &Path) -> Result<Option<Secret>, SecretError> {
+pub(crate) fn read_from(disk: &dyn Disk, path: &Path) -> Result<Option<Secret>, SecretError> {
     let Some(text) = read_file(disk, path)? else {
         return Ok(None);
     };
@@ -208,12 +204,11 @@ fn persist(disk: Arc<dyn Disk>, path: PathBuf) -> PersistProven {
 
 #[cfg(test)]
 mod tests {
-    use roo_proto::ids::WallTime;
-    use roo_proto::ids::{ServerId, Zxid};
+    use roo_config::parse::from_arguments;
+    use roo_proto::ids::{ServerId, WallTime, Zxid};
     use roo_store::sim_disk::SimDisk;
 
     use super::*;
-    use crate::parse::from_arguments;
 
     const EPOCH_FILE: &str = "version-2/acceptedEpoch";
     const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef\n";

@@ -1,0 +1,120 @@
+//! The secret that the servers of an ensemble share: the format of its file. `roo-peer` has the
+//! protocol with which they prove that they know it.
+
+use std::{fmt, io};
+
+/// The file with the secret, beside `myid`.
+pub const SECRET_FILE: &str = "roo.secret";
+/// Minimum length of a secret, in characters.
+const MIN_CHARACTERS: usize = 32;
+/// Maximum number of secrets in a file: the new one, and old ones while it is being introduced.
+pub const MAX_KEYS: usize = 4;
+
+/// The content of a `roo.secret` file. Two servers need only one line in common, so the secret can
+/// be replaced one server at a time.
+#[derive(Clone)]
+pub struct Secret(Vec<Vec<u8>>);
+
+/// Why a text doesn't contain a valid secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SecretError {
+    /// All lines are empty.
+    #[error("the file is empty")]
+    Empty,
+    /// The secret is too short and could be guessed.
+    #[error("a secret has {0} characters, at least {MIN_CHARACTERS} are required")]
+    Short(usize),
+    /// The text is too long to be a secret file.
+    #[error("the file has more than {MAX_KEYS} lines")]
+    Long,
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+impl Secret {
+    /// Parses the text of a file. Ignores empty lines, and spaces around a secret.
+    ///
+    /// # Errors
+    ///
+    /// See [`SecretError`].
+    pub fn parse(text: &str) -> Result<Self, SecretError> {
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let keys: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+        if keys.is_empty() {
+            return Err(SecretError::Empty);
+        }
+        if keys.len() > MAX_KEYS {
+            return Err(SecretError::Long);
+        }
+        if let Some(short) = keys.iter().map(|key| key.chars().count()).min()
+            && short < MIN_CHARACTERS
+        {
+            return Err(SecretError::Short(short));
+        }
+        Ok(Self(keys.into_iter().map(|key| key.into()).collect()))
+    }
+
+    /// The secrets in the file, one per line.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(Vec::as_slice)
+    }
+
+    /// The secrets for which `keep` returns true; `None` if there are none.
+    pub fn filter(&self, keep: impl Fn(&[u8]) -> bool) -> Option<Self> {
+        let kept: Vec<_> = self.keys().filter(|key| keep(key)).map(Vec::from).collect();
+        (!kept.is_empty()).then_some(Self(kept))
+    }
+
+    /// Generates a random secret, as the text of a file.
+    ///
+    /// # Errors
+    ///
+    /// If the system can't provide random numbers.
+    pub fn generate() -> io::Result<String> {
+        let mut bytes = [0; 32];
+        getrandom::fill(&mut bytes)?;
+        Ok(hex::encode(bytes) + "\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+    #[test]
+    fn a_final_newline_in_the_file_is_ignored() {
+        for text in [
+            KEY.to_owned(),
+            format!("{KEY}\n"),
+            format!("\u{feff} {KEY}\r\n\r\n"),
+        ] {
+            let secret = Secret::parse(&text).unwrap();
+            assert_eq!(Vec::from_iter(secret.keys()), [KEY.as_bytes()]);
+        }
+        let generated = Secret::generate().unwrap();
+        assert_eq!(generated.len(), 65);
+        assert_ne!(generated, Secret::generate().unwrap());
+        assert!(Secret::parse(&generated).is_ok());
+    }
+
+    #[test]
+    fn guessable_secrets_are_refused() {
+        let error = |text: &str| Secret::parse(text).unwrap_err();
+        assert_eq!(error(" \n"), SecretError::Empty);
+        assert_eq!(error("changeit"), SecretError::Short(8));
+        assert_eq!(error(&format!("{KEY}\nx")), SecretError::Short(1));
+        assert_eq!(error(&format!("{KEY}\n").repeat(5)), SecretError::Long);
+    }
+
+    #[test]
+    fn a_secret_is_never_shown() {
+        let text = format!("{:?}", Secret::parse(KEY).unwrap());
+        assert_eq!(text, "Secret(..)");
+    }
+}
