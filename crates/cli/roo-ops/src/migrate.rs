@@ -323,10 +323,6 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use roo_config::parse::Settings;
-    use roo_server::server::RunningServer;
     use roo_status::health::{ProbeScope, error, warning};
     use roo_status::probe::{ProbedStatus, add_conf, add_mntr, parse_srvr};
 
@@ -359,21 +355,6 @@ mod tests {
 
     pub(super) fn status(servers: Vec<ServerReport>) -> EnsembleHealth {
         roo_status::health::check(servers, ProbeScope::Discovered(None))
-    }
-
-    /// Starts a server on a free port.
-    pub(super) fn serve(dir: &Path) -> RunningServer {
-        let mut settings = Settings::default();
-        let dir = dir.display().to_string();
-        for (key, value) in [
-            ("dataDir", dir.as_str()),
-            ("clientPort", "0"),
-            ("clientPortAddress", "127.0.0.1"),
-            ("admin.enableServer", "false"),
-        ] {
-            settings.option("test", key, value);
-        }
-        RunningServer::start(settings.config().unwrap()).unwrap()
     }
 
     pub(super) fn problems(findings: &[Finding]) -> Vec<&str> {

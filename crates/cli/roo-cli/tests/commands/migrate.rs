@@ -1,6 +1,8 @@
 //! `roo migrate`, on three servers that run RooKeeper already. Apache's servers are tested by the
 //! book, which replaces three of them.
 
+mod copy;
+
 use std::fs;
 
 use roo_testkit::servers::free_ports;
@@ -26,6 +28,7 @@ fn servers_with_the_same_data_pass_until_one_is_down() {
     let first = "Complete: all 3 servers run RooKeeper. All have the same data: ";
     output.assert_code(0);
     assert!(output.out.starts_with(first), "{output:?}");
+    output.assert_out(" nodes are equal");
     let output = migrate(&["plan", "-s", one]);
     assert!(
         output.out.starts_with("All servers run RooKeeper already."),

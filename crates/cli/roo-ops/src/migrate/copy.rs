@@ -174,6 +174,3 @@ fn finish(round: &writer::Round, out: &mut Output) -> Result<(), Failure> {
     }
     out.result(format_args!("{round}."), &round.to_json())
 }
-
-#[cfg(test)]
-mod tests;

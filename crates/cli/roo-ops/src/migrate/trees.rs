@@ -291,11 +291,7 @@ async fn current_fingerprint(client: &Client, path: &str) -> Result<Option<u64>,
 
 #[cfg(test)]
 mod tests {
-    use roo_client::NodeKind;
-    use roo_server::server::RunningServer;
-
     use super::*;
-    use crate::migrate::tests::serve;
 
     fn server(name: &str, digests: &[(u64, &str)]) -> ServerStats {
         let digests = digests.iter();
@@ -325,31 +321,5 @@ mod tests {
         );
         servers.push(server("4", &[]));
         assert!(latest_common_digests(&servers).is_none());
-    }
-
-    #[test]
-    fn nodes_that_differ_are_found_by_reading_all() {
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let servers = [&dirs[0], &dirs[1]].map(|dir| serve(dir.path()));
-        let places = servers.each_ref().map(|server| {
-            let address = server.address().unwrap().to_string();
-            NamedServer::from_address(address)
-        });
-        let connect = ConnectArguments::default();
-        let walked = roo_shell::connect::block_on(async {
-            let same = [places[0].clone(), places[0].clone()];
-            let same = compare_nodes(&connect, same.into()).await?;
-            let link = ServerLink::open(&connect, places[1].clone()).await?;
-            link.client
-                .create("/only-here", b"x", NodeKind::Persistent)
-                .await?;
-            link.close().await;
-            Ok([same, compare_nodes(&connect, places.to_vec()).await?])
-        });
-        let [same, different] = walked.unwrap();
-        assert!(same.findings.is_empty() && same.evidence.contains("the only node is equal"));
-        let problem = &different.findings[0].problem;
-        assert!(problem.contains("/only-here"), "{problem}");
-        servers.into_iter().for_each(RunningServer::stop);
     }
 }

@@ -30,7 +30,12 @@ const DIVERGED: &str = "cause=divergence";
 
 /// Three servers with the same history, in which `/n` was created.
 fn ensemble(dir: &Path) -> Cluster {
-    let mut ensemble = cluster(&dir.join("servers"), 3, &[]);
+    ensemble_with(dir, &[])
+}
+
+/// The same, with these lines in `zoo.cfg`.
+fn ensemble_with(dir: &Path, lines: &[&str]) -> Cluster {
+    let mut ensemble = cluster(&dir.join("servers"), 3, lines);
     let mut client = Session::open_soon(ensemble[0].address()).unwrap();
     let created = client.create("/n", RIGHT).unwrap();
     client.close().unwrap();
@@ -188,4 +193,20 @@ fn two_servers_that_disagree_keep_their_data_until_the_third_outvotes_the_leader
     assert_repaired(&ensemble, 2);
     let mut client = Session::open(ensemble[2].address()).unwrap();
     assert!(client.exists("/19").unwrap());
+}
+
+#[test]
+fn migrate_verify_finds_a_different_node_without_digests() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut ensemble = ensemble_with(dir.path(), &["digest.enabled=false"]);
+    let wrong = ensemble.find("follower").unwrap();
+    let follower = &mut ensemble[wrong];
+    let hosts = follower.address().to_string();
+    follower.stop().unwrap();
+    falsify_record(follower.data_dir());
+    follower.restart().unwrap();
+    ensemble.await_ready().unwrap();
+    assert_eq!(first_value(&ensemble[wrong]), WRONG);
+    let output = Output::of(&mut command(&hosts, dir.path(), &["migrate", "verify"]));
+    output.assert_all(6, &["have different data, for example at /n"]);
 }

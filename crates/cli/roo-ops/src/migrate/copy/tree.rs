@@ -165,3 +165,33 @@ pub(super) fn require_visible_acl(path: &str, node: &Entry) -> Result<(), Failur
          with auth=digest:super:PASSWORD in a file for --source-configuration"
     )))
 }
+
+#[cfg(test)]
+mod tests {
+    use roo_client::Stat;
+
+    use super::*;
+
+    #[test]
+    fn versions_that_cannot_be_copied_are_reported() {
+        let fingerprint = |version, children| {
+            let stat = Stat {
+                version,
+                num_children: children,
+                ..Stat::default()
+            };
+            let node = Entry {
+                stat,
+                ..Entry::default()
+            };
+            Fingerprint::of("/a", &node)
+        };
+        let change = |original, copy| CopyPlan::between(&original, Some(&copy));
+        assert!(change(fingerprint(1, 0), fingerprint(2, 0)).create);
+        let with_children = change(fingerprint(1, 1), fingerprint(2, 1));
+        assert!(with_children.is_inexact && !with_children.is_needed());
+        let far = change(fingerprint(i32::MAX, 0), fingerprint(0, 0));
+        assert!(far.is_inexact && !far.is_needed());
+        assert_eq!(change(fingerprint(9, 0), fingerprint(2, 0)).data_writes, 7);
+    }
+}

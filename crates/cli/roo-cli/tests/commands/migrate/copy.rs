@@ -1,0 +1,151 @@
+//! `roo migrate copy`, between two standalone servers.
+
+use std::fs;
+
+use roo_client::{Client, CreateOptions, NodeKind, Options, Version, acls};
+use roo_testkit::session::Session;
+use roo_testkit::wait::await_true;
+
+use super::migrate;
+use crate::support::process::roo;
+use crate::support::{Background, Fixture, Output};
+
+/// The source and the target.
+fn servers() -> [Fixture; 2] {
+    [(); 2].map(|()| Fixture::new(""))
+}
+
+fn session(server: &Fixture) -> Session {
+    Session::open_soon(server.hosts.parse().unwrap()).unwrap()
+}
+
+async fn client(server: &Fixture) -> Client {
+    let client = Client::connect(&server.hosts, Options::default());
+    client.await.unwrap()
+}
+
+fn copy_once(source: &str, target: &str) -> Output {
+    migrate(&["copy", source, target, "--once"])
+}
+
+/// Starts a copy, and waits until it follows changes.
+fn follow(source: &Fixture, target: &Fixture, options: &[&str]) -> Background {
+    let mut command = roo();
+    command.args(["migrate", "copy", &source.hosts, &target.hosts]);
+    command.args(options).env_remove("ROO_SERVERS");
+    let copy = Background::start(command);
+    copy.await_log("Following changes");
+    copy
+}
+
+#[tokio::test]
+async fn a_copy_keeps_data_acls_versions_and_the_next_number() {
+    let [from, to] = servers();
+    let (source, target) = (client(&from).await, client(&to).await);
+    source
+        .create("/a", b"0", NodeKind::Persistent)
+        .await
+        .unwrap();
+    for data in ["1", "2", "3"] {
+        source.set("/a", data, Version::Any).await.unwrap();
+    }
+    let options = CreateOptions::new(NodeKind::Persistent, acls::read_only());
+    source.create("/a/b", b"", options).await.unwrap();
+    let kind = NodeKind::PersistentSequential;
+    let mut last: Option<String> = None;
+    for _ in 0..3 {
+        if let Some(last) = &last {
+            source.delete(last, Version::Any).await.unwrap();
+        }
+        last = Some(source.create("/a/n-", b"", kind).await.unwrap().path);
+    }
+    source
+        .create("/live", b"", NodeKind::Ephemeral)
+        .await
+        .unwrap();
+
+    // The clients must keep pinging in the meantime.
+    let hosts = [from.hosts.clone(), to.hosts.clone()];
+    let copied = tokio::task::spawn_blocking(move || copy_once(&hosts[0], &hosts[1]));
+    copied.await.unwrap().assert_code(0);
+    let copy = target.get("/a").await.unwrap();
+    assert_eq!((&copy.data[..], copy.stat.version), (&b"3"[..], 3));
+    assert_eq!(target.acl("/a/b").await.unwrap().0, acls::read_only());
+    assert_eq!(target.exists("/live").await.unwrap(), None);
+    let [next, same] = [&source, &target].map(|side| side.create("/a/n-", b"", kind));
+    assert_eq!(next.await.unwrap().path, same.await.unwrap().path);
+}
+
+#[test]
+fn other_nodes_of_the_target_are_only_deleted_if_asked() {
+    let [from, to] = servers();
+    session(&from).create("/a", b"new").unwrap();
+    let mut target = session(&to);
+    // This copy has been changed more often than its original.
+    target.create("/a", b"old").unwrap();
+    target.set("/a", b"older").unwrap();
+    target.create("/other", b"").unwrap();
+    target.create("/other/child", b"").unwrap();
+    let refused = copy_once(&from.hosts, &to.hosts);
+    refused
+        .assert_code(1)
+        .assert_err("/other")
+        .assert_err("--delete");
+    assert_eq!(target.get("/a").unwrap(), b"older");
+
+    migrate(&["copy", &from.hosts, &to.hosts, "--once", "--delete"]).assert_code(0);
+    assert!(!target.exists("/other").unwrap());
+    assert_eq!(target.get("/a").unwrap(), b"new");
+    assert_eq!(target.stat("/a").unwrap().unwrap().version, 0);
+}
+
+#[test]
+fn a_copy_follows_changes() {
+    let [from, to] = servers();
+    from.ok(&["create", "/a", ""]);
+    let _copy = follow(&from, &to, &[]);
+    let mut target = session(&to);
+    from.ok(&["create", "/a/b", "x"]);
+    await_true("the node is copied", || target.exists("/a/b").unwrap());
+    assert_eq!(target.get("/a/b").unwrap(), b"x");
+    from.ok(&["delete", "/a/b"]);
+    await_true("the copy is deleted", || !target.exists("/a/b").unwrap());
+}
+
+#[test]
+fn a_tree_is_not_copied_into_itself() {
+    let [from, to] = servers();
+    from.ok(&["create", "/x", ""]);
+    let one = &from.hosts;
+    // The same server has several names.
+    let same = one.replace("127.0.0.1", "localhost");
+    for (source, target, code) in [
+        (one.clone(), same.clone(), 2),
+        (one.clone(), format!("{same}/x/copy"), 2),
+        (format!("{one}/x"), same.clone(), 2),
+        (format!("{one}/x"), format!("{same}/xy"), 0),
+        (one.clone(), to.hosts.clone(), 0),
+    ] {
+        let output = copy_once(&source, &target);
+        assert_eq!(output.code, Some(code), "{source} {target}: {output:?}");
+    }
+}
+
+#[test]
+fn a_source_that_comes_back_without_data_deletes_nothing() {
+    let [mut from, to] = servers();
+    from.ok(&["create", "/a", ""]);
+    let copy = follow(&from, &to, &["--delete"]);
+    copy.signal("STOP");
+    from.kill();
+    fs::remove_dir_all(from.path().join("data")).unwrap();
+    from.start();
+    // A server that is behind the client wouldn't tell it that its session has ended.
+    let mut source = session(&from);
+    for _ in 0..50 {
+        source.set("/", b"").unwrap();
+    }
+    copy.signal("CONT");
+    copy.ended().assert_code(1).assert_err("--delete");
+    assert!(session(&to).exists("/a").unwrap());
+}
