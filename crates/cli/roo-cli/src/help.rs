@@ -20,7 +20,7 @@ const GROUPS: [(&str, &str); 9] = [
         "lock elect counter barrier member wait-for",
     ),
     ("Run servers", "server init join ensemble observe migrate"),
-    ("Monitor", "status doctor events top console ping bench"),
+    ("Monitor", "status doctor events console ping bench"),
     ("Administer", "config reconfig leader client session quota"),
     (
         "Back up, repair",

@@ -30,7 +30,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use roo_ops::{
     administration, backup, cert, console, doctor, encryption, ensemble, files, migrate, ping,
-    pre_stop, quota, restore, top,
+    pre_stop, quota, restore,
 };
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Failure, Result};
@@ -104,8 +104,6 @@ enum Command {
     Status(Box<ensemble::report::ShortArguments>),
     /// Check that a server is alive, or ready to serve.
     Ping(Box<ping::PingArguments>),
-    /// Monitor roles, lag, request rates and latencies live.
-    Top(top::TopArguments),
     /// Open the web console with the credentials of the command line.
     Console(console::ConsoleArguments),
     /// Transfer the leadership to another server.
@@ -260,7 +258,6 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         Some(Command::Mirror(arguments)) => mirror::run(arguments, &global),
         Some(Command::Console(arguments)) => console::run(arguments, &global, out),
         Some(Command::Token(arguments)) => roo_ops::setup::tokens::run(arguments, &global, out),
-        Some(Command::Top(arguments)) => top::run(arguments, &global),
         Some(Command::Doctor(arguments)) => doctor::run(arguments, &global),
         Some(Command::Events(arguments)) => roo_ops::events::run(arguments, &global, out),
         Some(Command::Undo(arguments)) => roo_ops::undo::run(arguments, &global, out),

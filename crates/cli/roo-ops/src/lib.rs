@@ -2,7 +2,7 @@
 //! itself isn't part of this crate.
 //!
 //! - [`servers`]: finds the servers of an ensemble, and asks them for their status.
-//! - [`ping`], [`top`]: check that a server responds, and show the live load of all servers.
+//! - [`ping`]: checks that a server responds.
 //! - [`pre_stop`]: delays the end of a pod in Kubernetes while the ensemble needs it.
 //! - [`administration`]: `roo client` and `roo session`.
 //! - [`quota`]: limits for applications.
@@ -35,5 +35,4 @@ pub mod quota;
 pub mod restore;
 pub mod servers;
 pub mod setup;
-pub mod top;
 pub mod undo;

@@ -3,7 +3,7 @@
 //! member of a group.
 //!
 //! Reading order: `supervisor` runs the program while `session_deadline` watches the session,
-//! `program` starts and stops the program, `watchdog` stops it if `roo` is killed, [`crate::signals`]
+//! `program` starts and stops the program, `watchdog` stops it if `roo` is killed, `crate::signals`
 //! handles the signals that `roo` receives, `contender` is shared by `lock` and `elect`; then
 //! there is one file per command.
 

@@ -6,7 +6,7 @@
 //! - [`output`]: results as text or as JSON.
 //! - [`connect`]: the connection options.
 //! - [`errors`]: the messages for operations that a server refused.
-//! - [`signals`]: the signals that the process receives.
+//! - `signals`: the signals that the process receives.
 //! - [`other_tools`]: maps the command names of other tools to ours, for suggestions.
 //! - [`shell`]: the shell, zkCli's commands, and `tree`, `cp`, `export` and the like.
 //! - [`coordination`]: `lock`, `elect`, `barrier` and the other recipes.
@@ -25,5 +25,5 @@ pub mod mirror;
 pub mod other_tools;
 pub mod output;
 pub mod shell;
-pub mod signals;
+mod signals;
 pub mod terminal;

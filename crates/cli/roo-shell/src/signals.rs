@@ -9,7 +9,7 @@ use tokio::signal::unix::{self, SignalKind};
 use crate::failure::{Failure, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SignalName(pub Signal);
+pub(crate) struct SignalName(pub(crate) Signal);
 
 const NAMES: &[(&str, Signal)] = &[
     ("HUP", Signal::HUP),
@@ -24,7 +24,7 @@ const NAMES: &[(&str, Signal)] = &[
 
 impl SignalName {
     /// The signal's number, for exit codes.
-    pub fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         u8::try_from(self.0.as_raw()).unwrap_or_default()
     }
 
@@ -51,11 +51,11 @@ pub(super) fn parse(text: &str) -> Result<SignalName, String> {
 
 /// The signals that this process has received since the value was created.
 #[derive(Debug)]
-pub struct Signals(Vec<(Signal, unix::Signal)>);
+pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     /// Starts listening. Signals that are ignored at startup (`nohup`) stay ignored.
-    pub fn listen() -> Result<Self> {
+    pub(crate) fn listen() -> Result<Self> {
         let mut signals: Vec<Signal> = NAMES.iter().map(|(_, signal)| *signal).collect();
         // KILL can't be caught, and ALRM isn't forwarded to programs, so neither needs a handler.
         signals.retain(|signal| !matches!(*signal, Signal::KILL | Signal::ALARM));
@@ -70,7 +70,7 @@ impl Signals {
     }
 
     /// Waits for the next signal. Cancel-safe.
-    pub async fn next(&mut self) -> SignalName {
+    pub(crate) async fn next(&mut self) -> SignalName {
         poll_fn(|context| {
             for (signal, stream) in &mut self.0 {
                 if let Poll::Ready(Some(())) = stream.poll_recv(context) {

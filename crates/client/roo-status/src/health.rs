@@ -1,5 +1,5 @@
 //! The status of an ensemble, derived from the status of its servers: whether it serves, the leader,
-//! which servers are in sync, how many failures it tolerates, and what is wrong. `roo status`, `roo top`,
+//! which servers are in sync, how many failures it tolerates, and what is wrong. `roo status`,
 //! `roo doctor`, `roo migrate` and the web console show it, in different detail.
 //!
 //! The verdict must not claim more than the probes show. The probing client may reach only some of

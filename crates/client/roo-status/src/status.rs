@@ -1,4 +1,4 @@
-//! The status of one server, as shown by `roo status`, `roo top`, `roo doctor` and the web console.
+//! The status of one server, as shown by `roo status`, `roo doctor` and the web console.
 //! A server returns it as JSON for the four-letter word `peer`, even without a leader. For Apache
 //! ZooKeeper, [`crate::probe`] fills in as much as it can.
 //!

@@ -76,7 +76,6 @@ const SAMPLES: &[(&str, &str, Kind)] = &[
     ("status", "", Online),
     ("ensemble status", "", Online),
     ("doctor", "", Online),
-    ("top", "--once", Online),
     ("ping", "--timeout 60s", Online),
     ("bench", "read -n 1 -c 1 --keys 1", Online),
     ("client list", "", Online),

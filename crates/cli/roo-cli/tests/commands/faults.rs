@@ -300,7 +300,7 @@ fn an_output_that_is_full_is_a_failure_in_one_line() {
     for words in [
         &["export", "/app", "-"] as &[&str],
         &["mirror", "pull", "/app", "there"],
-        &["top", "--once"],
+        &["status"],
         &["ls", "/"],
     ] {
         let full = fs::File::options().write(true).open("/dev/full").unwrap();

@@ -60,7 +60,7 @@ fn a_server_with_traces_needs_otlp() {
 #[test]
 fn srv_records_need_dns_srv() {
     let hosts = "dns-srv://_zk._tcp.test";
-    for command in ["ls /", "status", "top --once", "doctor", "backup save ./"] {
+    for command in ["ls /", "status", "doctor", "backup save ./"] {
         assert_needs("dns-srv", hosts, 2, &format!("-s {hosts} {command}"), &[]);
     }
     let subject = format!("ROO_SERVERS={hosts}");

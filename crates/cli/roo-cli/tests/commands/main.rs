@@ -34,4 +34,3 @@ mod subtrees;
 mod support;
 mod temporary;
 mod test_crate;
-mod top;

@@ -33,7 +33,6 @@ fn every_command_ends_quietly_when_its_output_is_closed() {
         &["ls", "/"],
         &["tree", "/"],
         &["export", "/", "-"],
-        &["top", "--once"],
         &["ensemble", "status"],
         &["counter", "/n"],
         &["bench", "read", "-n", "10"],

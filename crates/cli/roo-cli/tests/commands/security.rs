@@ -137,7 +137,6 @@ fn every_kind_of_command_speaks_tls_and_can_log_in() {
     };
     run(&["create", "/a", "1"]);
     run(&["lock", "/lock", "--", "true"]);
-    assert!(run(&["top", "--once"]).contains("1 of 1 server reachable"));
     assert!(run(&["ensemble", "status"]).contains("standalone"));
     let bench = "bench read -n 100 -c 3 -d 5 --keys 10 --value-size 100000";
     run(&args(bench));
@@ -268,8 +267,8 @@ fn wrong_settings_are_explained() {
     ok(fixture.path(), &["ca"]);
     let plain = fixture.roo(&["--connect-timeout", "5s", "ls", "/", "--ca", "ca.pem"]);
     plain.refused(3, "is this its TLS port?");
-    let top = fixture.roo(&["top", "--once", "--only-given", "--tls", "--ca", "ca.pem"]);
-    top.assert_code(3);
+    let status = fixture.roo(&["status", "--tls", "--ca", "ca.pem"]);
+    status.assert_code(3);
 }
 
 #[test]

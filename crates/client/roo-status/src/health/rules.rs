@@ -1,5 +1,5 @@
 //! The health rules. To add one, give it a name in [`Rule`] and a row in `RULES`. `roo status`,
-//! `roo top`, `roo doctor`, `roo migrate` and the console then show what it finds.
+//! `roo doctor`, `roo migrate` and the console then show what it finds.
 //!
 //! When a finding concerns one server, begin its `problem` text with `server NAME`, and keep
 //! server-specific values out of its `advice`. Then [`group`](super::group()) can merge the

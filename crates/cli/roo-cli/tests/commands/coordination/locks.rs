@@ -1,4 +1,5 @@
 use std::fs;
+use std::process::Command;
 
 use roo_testkit::proxy::Proxy;
 use roo_testkit::session::Session;
@@ -102,6 +103,25 @@ fn signals_are_forwarded_to_the_program_and_end_the_wait() {
     let output = holder.ended();
     assert_eq!((output.code, output.err.as_str()), (Some(5), ""));
     fixture.ok(&lock(&["--timeout", "0"], &["--", "true"]));
+}
+
+#[test]
+fn a_signal_that_nohup_ignores_stays_ignored() {
+    let fixture = fixture();
+    let holder = fixture.run(&lock(&[], HOLD));
+    assert_eq!(holder.line(), "held");
+    let wait = fixture.command(&lock(&["--id", "waiter"], HOLD));
+    let mut nohup = Command::new("sh");
+    nohup.args(["-c", "trap '' HUP; exec \"$0\" \"$@\""]);
+    nohup.arg(wait.get_program()).args(wait.get_args());
+    let waiter = Background::start(nohup);
+    await_true("it waits", || {
+        fixture.ok(&lock(&["--list"], &[])).out.contains("waiter\n")
+    });
+    // The exit code tells which of the two has ended the wait.
+    waiter.signal("HUP");
+    waiter.signal("TERM");
+    waiter.ended().assert_code(143);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{files, save};
 use crate::support::ensemble::Ensemble;
-use crate::support::{Background, Output, command};
+use crate::support::{Background, command};
 
 #[test]
 fn files_reach_all_hosts_while_the_leader_is_killed() {
@@ -32,7 +32,4 @@ fn files_reach_all_hosts_while_the_leader_is_killed() {
     for name in ["two", "three"] {
         assert_eq!(files(&dir.path().join(name)), files(&one));
     }
-    let top = Output::of(&mut command(hosts, dir.path(), &["top", "--once"]));
-    top.assert_code(0).assert_out("2 of 3 servers reachable");
-    top.assert_out("down").assert_out("follower");
 }

@@ -60,13 +60,11 @@ fn names_without_servers_are_reported() {
         command.args(["-s", "dns-srv://_zk._tcp.test/app", "--connect-timeout=5s"]);
         Output::of(command.args(words).env("ROO_NAME_SERVER", name_server))
     };
-    concurrently([&["ls", "/"] as &[&str], &["top", "--once"]], |words| {
+    concurrently([&["ls", "/"] as &[&str], &["status"]], |words| {
         let line = "SRV records of _zk._tcp.test: no response from any DNS server";
         run(&silent, words).refused(3, line);
         run("localhost", words).refused(2, "write IP:PORT");
     });
-    run(&silent, &["top", "--once", "--only-given"])
-        .refused(2, "requires HOST:PORT addresses, not dns-srv://");
     roo_at("dns-srv://a,b", &["ls", "/"]).refused(2, "invalid connect string");
 }
 
