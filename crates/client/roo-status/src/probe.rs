@@ -208,16 +208,6 @@ pub fn parse_srvr(reply: &str) -> Result<ServerStatus, ProbeError> {
         let number = value.parse().ok();
         match key {
             "Zookeeper version" => (status.product, status.version) = parse_version(value),
-            "Latency min/avg/max" => {
-                let mut parts = value.split('/').skip(1).map(|part| part.parse().ok());
-                status.requests = Some(Latency {
-                    avg_ms: parts.next().flatten(),
-                    max_ms: parts.next().flatten(),
-                    ..Latency::default()
-                });
-            }
-            "Received" => status.packets_received = number,
-            "Sent" => status.packets_sent = number,
             "Connections" => status.connections = number,
             "Outstanding" => status.outstanding_requests = number,
             "Zxid" => status.zxid = parse_zxid(value),
@@ -269,15 +259,7 @@ pub fn add_mntr(status: &mut ServerStatus, reply: &str) {
     status.sessions = number("global_sessions");
     status.watches = number("watch_count");
     status.uptime_ms = number("uptime");
-    status.reads = latency(&values, "readlatency");
-    status.writes = latency(&values, "updatelatency");
     status.syncs = latency(&values, "sync_processor_queue_flush_time_ms");
-    let written = values.iter().filter_map(|(key, value)| {
-        let name = key.strip_prefix("cnt_")?;
-        let name = name.strip_suffix("_write_per_namespace")?;
-        Some((name.to_owned(), value.parse().ok()?))
-    });
-    status.written = written.collect();
     let state = values.get("peer_state").and_then(|it| it.split_once(" - "));
     if let Some((_, state)) = state {
         let ensemble = status.ensemble.get_or_insert_default();
@@ -446,18 +428,15 @@ mod tests {
         assert!(ProbedStatus::from(status.clone()).is_serving());
         add_mntr(
             &mut status,
-            "zk_version\t3\nzk_global_sessions\t7\nzk_watch_count\t3\nzk_p50_readlatency\t0\n\
-             zk_p99_updatelatency\t12\nzk_cnt_app_write_per_namespace\t9\n\
+            "zk_version\t3\nzk_global_sessions\t7\nzk_watch_count\t3\n\
+             zk_p99_sync_processor_queue_flush_time_ms\t12\n\
              zk_peer_state\tleading - broadcast\nzk_synced_followers\t2\n",
         );
         add_conf(
             &mut status,
             "serverId=3\npeerType=0\nmembership: \nserver.1=a:1:2:participant\nversion=0",
         );
-        assert_eq!(status.reads.unwrap().p50_ms, Some(0.0));
-        assert_eq!(status.writes.unwrap().p99_ms, Some(12.0));
-        assert_eq!(status.requests.unwrap().max_ms, Some(17.0));
-        assert_eq!(status.written["app"], 9);
+        assert_eq!(status.syncs.unwrap().p99_ms, Some(12.0));
         assert_eq!((status.id, status.sessions), (Some(3), Some(7)));
         let probed = ProbedStatus::from(status);
         assert_eq!(probed.zxid(), Some(0x1_0000_002a));
@@ -468,11 +447,11 @@ mod tests {
     #[test]
     fn percentiles_of_the_prometheus_provider_are_found() {
         let mut status = ServerStatus::default();
-        let text =
-            "zk_readlatency{quantile=\"0.5\"}\t1.0\nzk_readlatency{quantile=\"0.99\"}\tNaN\n";
+        let text = "zk_sync_processor_queue_flush_time_ms{quantile=\"0.5\"}\t1.0\n\
+                    zk_sync_processor_queue_flush_time_ms{quantile=\"0.99\"}\tNaN\n";
         add_mntr(&mut status, text);
-        let reads = status.reads.unwrap();
-        assert_eq!((reads.p50_ms, reads.p99_ms), (Some(1.0), None));
+        let syncs = status.syncs.unwrap();
+        assert_eq!((syncs.p50_ms, syncs.p99_ms), (Some(1.0), None));
     }
 
     #[test]

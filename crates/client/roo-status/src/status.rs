@@ -34,20 +34,12 @@ pub struct ServerStatus {
     /// Connections to this server.
     pub connections: Option<u64>,
     pub outstanding_requests: Option<u64>,
-    pub packets_received: Option<u64>,
-    pub packets_sent: Option<u64>,
     pub nodes: Option<u64>,
     pub watches: Option<u64>,
-    /// From a request's arrival to its reply, for all requests.
-    pub requests: Option<Latency>,
-    pub reads: Option<Latency>,
-    pub writes: Option<Latency>,
     /// How long the disk takes to make writes durable.
     pub syncs: Option<Latency>,
     /// How long a sync takes, if the disk has been slow for several seconds and still is.
     pub slow_sync_ms: Option<u64>,
-    /// The number of writes below each top-level node. Empty unless `mntr` is allowed.
-    pub written: BTreeMap<String, u64>,
     /// The disk with the logs.
     pub log_disk: Option<Disk>,
     /// The disk with the snapshots, which may be the same.

@@ -82,13 +82,8 @@ impl Admin {
         }
     }
 
-    /// The response to the four-letter word `peer`. Because `peer` is allowed by default, it only
-    /// includes node names if the operator has allowed `mntr`, which reveals them anyway.
+    /// The response to the four-letter word `peer`.
     pub(super) fn status_text(&self) -> String {
-        let mut status = self.status();
-        if !self.shared.config.lock().allows_word("mntr") {
-            status.written.clear();
-        }
-        status.to_json("status") + "\n"
+        self.status().to_json("status") + "\n"
     }
 }

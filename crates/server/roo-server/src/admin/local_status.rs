@@ -1,7 +1,6 @@
 //! Collects this server's status for `roo status` and the four-letter word `peer`. It's available
 //! even without a leader.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -16,8 +15,6 @@ use roo_status::status::{
     ServerStatus, Timeline, TreeMemory,
 };
 use roo_store::disk::Space;
-use roo_telemetry::stats;
-use roo_telemetry::stats::histogram::Percentiles;
 use roo_zab::status::{LinkStatus, Status};
 
 use super::Admin;
@@ -36,8 +33,6 @@ impl Admin {
         let shared = &self.shared;
         let now = shared.clock.now();
         let since = shared.ensemble.role.lock().1;
-        let stats = &shared.stats;
-        let counters = &stats.counters;
         let state = shared.state.read_within(STATE_LOCK_TIMEOUT);
         let tree_memory = state.as_ref().map(|it| tree_memory(it, &self.config));
         let tree = state.map(|state| {
@@ -57,16 +52,10 @@ impl Admin {
             sessions: tree.map(|(_, sessions, _)| sessions as u64),
             connections: Some(self.connection_count() as u64),
             outstanding_requests: Some(shared.clients.outstanding.load(Ordering::Relaxed) as u64),
-            packets_received: Some(counters.packets_received.load(Ordering::Relaxed)),
-            packets_sent: Some(counters.packets_sent.load(Ordering::Relaxed)),
             nodes: tree.map(|(_, _, nodes)| nodes as u64),
             watches: self.metrics.watches().map(|count| count as u64),
-            requests: Some(summary(&stats.latency)),
-            reads: Some(self.latency("readlatency", &stats.read_latency)),
-            writes: Some(self.latency("updatelatency", &stats.update_latency)),
             syncs: Some(self.sync_latency()),
             slow_sync_ms: self.slow_disk.lock().slow_sync_ms(),
-            written: self.writes_per_namespace(),
             log_disk: disk_usage.log_space.map(disk),
             snapshot_disk: disk_usage.snapshot_space.map(disk),
             client_port: self.client_address().map(|address| address.port()),
@@ -86,47 +75,29 @@ impl Admin {
         }
     }
 
-    fn latency(&self, name: &str, measured: &Percentiles) -> Latency {
-        let recent = |per_mille| {
-            decimal(
-                self.metrics
-                    .recent_percentile(name, measured, per_mille)
-                    .unwrap_or(0),
-            )
-        };
-        Latency {
-            p50_ms: recent(500),
-            p99_ms: recent(990),
-            ..summary(&measured.summary)
-        }
-    }
-
-    /// A slow disk completes so few syncs that they may be less than 1 % of those of the last minute.
     fn sync_latency(&self) -> Latency {
-        let syncs = self.latency(
+        let (name, syncs) = (
             "sync_processor_queue_flush_time_ms",
             &self.shared.stats.sync_flush_time,
         );
+        let recent = |per_mille| {
+            let percentile = self.metrics.recent_percentile(name, syncs, per_mille);
+            decimal(percentile.unwrap_or(0))
+        };
+        // A slow disk completes so few syncs that they may be less than 1 % of those of the last minute.
         let slow_ms = self.slow_disk.lock().slow_sync_ms().and_then(decimal);
         Latency {
-            p99_ms: slow_ms.or(syncs.p99_ms),
-            ..syncs
+            count: Some(syncs.summary.count()),
+            avg_ms: Some(syncs.summary.mean()),
+            p50_ms: recent(500),
+            p99_ms: slow_ms.or_else(|| recent(990)),
+            max_ms: decimal(syncs.summary.max()),
         }
     }
 
     /// Whether this server stays out of its ensemble until its disk has room.
     pub fn is_disk_full(&self) -> bool {
         self.config.ensemble.is_some() && !self.shared.ensemble.is_member
-    }
-
-    /// The number of writes below each top-level node since the server started.
-    #[must_use]
-    pub fn writes_per_namespace(&self) -> BTreeMap<String, u64> {
-        let namespaces = self.shared.stats.write_per_namespace.lock();
-        let counts = namespaces.iter();
-        counts
-            .map(|(name, sizes)| (name.clone(), sizes.count()))
-            .collect()
     }
 
     fn backup(&self, now: Time) -> Option<BackupStatus> {
@@ -269,13 +240,4 @@ pub(super) fn millis(time: Duration) -> u64 {
 #[allow(clippy::cast_precision_loss)] // Nobody needs more than 52 bits of a latency.
 const fn decimal(ms: u64) -> Option<f64> {
     Some(ms as f64)
-}
-
-fn summary(measured: &stats::Latency) -> Latency {
-    Latency {
-        count: Some(measured.count()),
-        avg_ms: Some(measured.mean()),
-        max_ms: decimal(measured.max()),
-        ..Latency::default()
-    }
 }

@@ -4,9 +4,7 @@ use roo_config::ServerConfig;
 use roo_server::admin::command::{COMMANDS, Command};
 use roo_server::client::administration::Arguments;
 use roo_server::server::RunningServer;
-use roo_testkit::servers::four_letter_word;
 use roo_testkit::text::assert_contains;
-use roo_testkit::wait::await_true;
 
 use crate::client::{Client, serve};
 
@@ -28,31 +26,6 @@ fn json(server: &RunningServer, name: &str, changing: &[&str]) -> String {
         }
     });
     lines.collect::<Vec<_>>().join("\n")
-}
-
-#[test]
-fn the_word_peer_shows_the_names_of_nodes_only_if_mntr_does() {
-    let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-    let (server, address) = serve(|config| {
-        config.four_letter_words = words(&["peer"]);
-    });
-    let mut client = Client::session(address);
-    client.send_create(1, "/hidden");
-    assert_eq!(client.reply(), (1, 0));
-    await_true("the write is counted", || {
-        server.admin().status().written.contains_key("hidden")
-    });
-    let peer = four_letter_word(address, "peer").unwrap();
-    assert!(
-        peer.contains("\"role\"") && !peer.contains("hidden"),
-        "{peer}"
-    );
-    server.reload(&ServerConfig {
-        four_letter_words: words(&["peer", "mntr"]),
-        ..ServerConfig::default()
-    });
-    let peer = four_letter_word(address, "peer").unwrap();
-    assert_contains(&peer, "hidden");
 }
 
 #[test]
