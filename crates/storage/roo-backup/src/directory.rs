@@ -1,17 +1,22 @@
-//! Writes to a backup in a directory. `object_store` reads and deletes the files, but it would let
-//! all users read new ones, and create the directory again while its disk isn't mounted.
+//! A backup in a directory. Only its owner can read the files, and the directory is never created
+//! again while its disk isn't mounted.
 
-use std::fs::DirBuilder;
+use std::fs::{self, DirBuilder, ReadDir};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use roo_store::disk::{Disk, OpenMode, OsDisk};
+use async_trait::async_trait;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use roo_store::disk::{Disk, OpenMode, OsDisk, read_full_at};
 use roo_store::error::{IoContext, StoreError};
 use roo_store::log::append_file::AppendFile;
+use tokio::task::spawn_blocking;
 
 use crate::error::BackupError;
+use crate::storage::{Entry, Listing, Parts, Storage};
 
 /// The file that marks a directory as a backup. If it's missing, the backup's disk may not be
 /// mounted.
@@ -21,6 +26,10 @@ const MARKER_TEXT: &str = "Servers save their changes here only while this file 
 
 /// How much is written at a time, in bytes.
 const MAX_WRITE_BYTES: usize = 256 << 10;
+/// How many objects a listing keeps in memory.
+const LIST_BATCH: usize = 1024;
+/// Separates the name of an unfinished file from a random number. No object has it in its name.
+const UNFINISHED: char = '#';
 
 /// A directory with a backup.
 #[derive(Clone, Debug)]
@@ -38,7 +47,7 @@ impl Directory {
         OsDisk.create_dir_all(&self.root).at("create", &self.root)?;
         match self.require_marker() {
             Err(BackupError::Disappeared { .. }) => {
-                self.put(MARKER_FILE, [Ok(MARKER_TEXT.into())].into_iter())
+                self.write_file(MARKER_FILE, [Ok(MARKER_TEXT.into())].into_iter())
             }
             outcome => outcome,
         }
@@ -60,7 +69,7 @@ impl Directory {
 
     /// Atomically writes the file `name` from the chunks in `content`. Creates missing
     /// subdirectories, but never the backup's root directory.
-    pub(crate) fn put(
+    fn write_file(
         &self,
         name: &str,
         content: impl Iterator<Item = Result<Vec<u8>, BackupError>>,
@@ -68,9 +77,8 @@ impl Directory {
         let path = self.root.join(name);
         let dir = path.parent().unwrap_or(&self.root);
         self.create_subdirs(dir)?;
-        // `object_store` omits names that end in `#` and a number from its listings.
         let random = RandomState::new().hash_one(name);
-        let temporary = PathBuf::from(format!("{}#{random}", path.display()));
+        let temporary = PathBuf::from(format!("{}{UNFINISHED}{random}", path.display()));
         let written = write(&temporary, content).and_then(|()| {
             OsDisk.rename(&temporary, &path).at("rename", &temporary)?;
             Ok(OsDisk.sync_dir(dir).at("sync", dir)?)
@@ -101,6 +109,129 @@ impl Directory {
     }
 }
 
+#[async_trait]
+impl Storage for Directory {
+    fn list(&self, dir: &str, after: &str) -> Listing {
+        let walk = Walk {
+            root: self.root.clone(),
+            after: after.to_owned(),
+            pending: vec![dir.to_owned()],
+            current: None,
+        };
+        let batches = stream::try_unfold(walk, |mut walk| async move {
+            let (batch, walk) = spawn_blocking(move || (walk.next_batch(), walk)).await?;
+            let batch = batch?;
+            Ok::<_, BackupError>((!batch.is_empty()).then_some((batch, walk)))
+        });
+        let batches = batches.map_ok(|batch| stream::iter(batch).map(Ok::<_, BackupError>));
+        batches.try_flatten().boxed()
+    }
+
+    async fn put(&self, path: &str, parts: Parts) -> Result<(), BackupError> {
+        let (directory, path) = (self.clone(), path.to_owned());
+        spawn_blocking(move || directory.write_file(&path, parts)).await?
+    }
+
+    async fn read(&self, path: &str, range: Range<u64>) -> Result<Vec<u8>, BackupError> {
+        let path = self.root.join(path);
+        spawn_blocking(move || read(&path, range).map_err(failed("read", &path))).await?
+    }
+
+    async fn delete(&self, paths: Vec<String>) -> Result<usize, BackupError> {
+        let root = self.root.clone();
+        // The directory isn't synced: a file that comes back after a crash is deleted again.
+        let delete = move |path: String| -> Result<usize, BackupError> {
+            let path = root.join(path);
+            let deleted = if_found(OsDisk.remove(&path)).map_err(failed("delete", &path))?;
+            Ok(usize::from(deleted.is_some()))
+        };
+        spawn_blocking(move || paths.into_iter().map(delete).sum()).await?
+    }
+
+    async fn require_present(&self) -> Result<(), BackupError> {
+        let directory = self.clone();
+        spawn_blocking(move || directory.require_marker()).await?
+    }
+}
+
+/// A listing in progress. It follows symbolic links, but only as deep as objects can be.
+struct Walk {
+    root: PathBuf,
+    after: String,
+    /// The directories that haven't been opened yet, relative to `root`.
+    pending: Vec<String>,
+    /// The directory that is being read.
+    current: Option<(String, ReadDir)>,
+}
+
+impl Walk {
+    /// The next objects; empty at the end.
+    fn next_batch(&mut self) -> Result<Vec<Entry>, BackupError> {
+        let mut batch = Vec::new();
+        while batch.len() < LIST_BATCH
+            && let Some(path) = self.next_path()?
+        {
+            let is_object = path.split('/').count() == 3;
+            // Skip files before examining them, which is slow on a network file system.
+            if is_object && (path <= self.after || path.contains(UNFINISHED)) {
+                continue;
+            }
+            let file = self.root.join(&path);
+            match if_found(fs::metadata(&file)).map_err(failed("list", &file))? {
+                Some(found) if is_object && found.is_file() => batch.push(Entry {
+                    path,
+                    len: found.len(),
+                }),
+                Some(found) if !is_object && found.is_dir() => self.pending.push(path),
+                _ => {}
+            }
+        }
+        Ok(batch)
+    }
+
+    /// The next file or directory, relative to `root`.
+    fn next_path(&mut self) -> Result<Option<String>, BackupError> {
+        loop {
+            if let Some((dir, entries)) = &mut self.current {
+                for entry in entries {
+                    let entry =
+                        entry.map_err(|error| failed("list", &self.root.join(&*dir))(error))?;
+                    if let Some(path) = Path::new(dir).join(entry.file_name()).to_str() {
+                        return Ok(Some(path.to_owned()));
+                    }
+                }
+            }
+            let Some(dir) = self.pending.pop() else {
+                return Ok(None);
+            };
+            let path = self.root.join(&dir);
+            let entries = if_found(fs::read_dir(&path)).map_err(failed("list", &path))?;
+            self.current = entries.map(|entries| (dir, entries));
+        }
+    }
+}
+
+/// Tolerates a missing file: another server may have deleted it, or none has created it yet.
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BackupError {
+    move |error| BackupError::storage(action, path.display(), error)
+}
+
+fn read(path: &Path, range: Range<u64>) -> io::Result<Vec<u8>> {
+    let file = OsDisk.open(path, OpenMode::Read)?;
+    let len = usize::try_from(range.end - range.start).map_err(io::Error::other)?;
+    let mut content = vec![0; len];
+    let filled = read_full_at(file.as_ref(), range.start, &mut content)?;
+    content.truncate(filled);
+    Ok(content)
+}
+
 /// Writes and syncs a file, bypassing the page cache where possible. Otherwise each sync of the
 /// server's log on the same disk would have to wait until this file's pages are written.
 fn write(
@@ -120,8 +251,7 @@ fn write(
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
 
@@ -136,7 +266,7 @@ mod tests {
         let backup = Directory::new(&root);
         backup.create_with_marker().unwrap();
         let pieces = [Ok(b"one ".to_vec()), Ok(b"two".to_vec())];
-        backup.put("7/logs/log", pieces.into_iter()).unwrap();
+        backup.write_file("7/logs/log", pieces.into_iter()).unwrap();
         assert_eq!(fs::read(root.join("7/logs/log")).unwrap(), b"one two");
         for path in ["", "7", "7/logs"] {
             assert_eq!(mode(&root.join(path)), 0o700, "{path}");
@@ -152,8 +282,61 @@ mod tests {
         let backup = Directory::new(dir.path());
         let failed = Err(BackupError::NotEmpty("x".into()));
         let pieces = [Ok(b"one ".to_vec()), failed];
-        backup.put("log", pieces.into_iter()).unwrap_err();
+        backup.write_file("log", pieces.into_iter()).unwrap_err();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    /// The sorted paths of a listing.
+    async fn paths(backup: &Directory, dir: &str, after: &str) -> Vec<String> {
+        let listing = backup.list(dir, after).map_ok(|entry| entry.path);
+        let mut paths: Vec<_> = listing.try_collect().await.unwrap();
+        paths.sort();
+        paths
+    }
+
+    fn backup_with(root: &Path, paths: &[&str]) -> Directory {
+        for path in paths.iter().map(|path| root.join(path)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "one two").unwrap();
+        }
+        Directory::new(root)
+    }
+
+    #[tokio::test]
+    async fn only_finished_objects_are_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        let objects = ["7/logs/a", "7/logs/b", "7/snapshots/a"];
+        let others = [MARKER_FILE, "7/notes", "7/logs/c#123", "7/logs/old/d"];
+        let backup = backup_with(dir.path(), &[&objects[..], &others].concat());
+        symlink("nowhere", dir.path().join("7/logs/broken")).unwrap();
+        assert_eq!(paths(&backup, "", "").await, objects);
+        assert_eq!(paths(&backup, "7/logs", "7/logs/a").await, ["7/logs/b"]);
+        assert_eq!(paths(&backup, "8/logs", "").await, [""; 0]);
+        symlink("7", dir.path().join("8")).unwrap();
+        assert_eq!(paths(&backup, "", "8").await.len(), objects.len());
+    }
+
+    #[tokio::test]
+    async fn a_listing_continues_after_a_batch() {
+        let dir = tempfile::tempdir().unwrap();
+        let names = Vec::from_iter((0..=LIST_BATCH).map(|it| format!("7/logs/{it:04}")));
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        assert_eq!(paths(&backup_with(dir.path(), &names), "", "").await, names);
+    }
+
+    #[tokio::test]
+    async fn objects_are_read_in_parts_until_they_are_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let backup = backup_with(dir.path(), &["7/logs/a"]);
+        assert_eq!(backup.read("7/logs/a", 0..3).await.unwrap(), b"one");
+        assert_eq!(backup.read("7/logs/a", 4..100).await.unwrap(), b"two");
+        let both = vec!["7/logs/missing".to_owned(), "7/logs/a".to_owned()];
+        assert_eq!(backup.delete(both).await.unwrap(), 1);
+        let error = backup.read("7/logs/a", 0..3).await.unwrap_err().to_string();
+        assert!(
+            error.starts_with("cannot read ") && error.contains("7/logs/a"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -166,7 +349,9 @@ mod tests {
         fs::rename(&root, dir.path().join("gone")).unwrap();
         let error = backup.require_marker().unwrap_err().to_string();
         assert!(error.contains("mount its disk"), "{error}");
-        backup.put("7/logs/log", std::iter::empty()).unwrap_err();
+        backup
+            .write_file("7/logs/log", std::iter::empty())
+            .unwrap_err();
         assert!(!root.exists());
         // The disk isn't mounted, but its directory exists.
         fs::create_dir(&root).unwrap();

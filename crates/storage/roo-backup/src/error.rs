@@ -36,7 +36,7 @@ pub enum BackupError {
         /// The backup or the object.
         url: String,
         /// The reason.
-        source: Box<object_store::Error>,
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The directory has been moved, or its disk isn't mounted.
     #[error(
@@ -69,4 +69,18 @@ pub enum BackupError {
     /// The directory for the restored data isn't empty.
     #[error("{0} has snapshots or logs: choose an empty directory")]
     NotEmpty(String),
+}
+
+impl BackupError {
+    pub(crate) fn storage(
+        action: &'static str,
+        url: impl ToString,
+        source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> Self {
+        Self::Storage {
+            action,
+            url: url.to_string(),
+            source: source.into(),
+        }
+    }
 }

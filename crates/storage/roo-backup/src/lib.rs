@@ -7,8 +7,9 @@
 //!
 //! - [`object`][]: snapshots and log segments, and how their names encode their metadata
 //! - [`location`][]: where a backup is, and the credentials for it
-//! - [`store`][]: uploading, listing, downloading and deleting objects; [`directory`]: writing them
-//!   to a directory; `cloud`: connecting to object storage, with the feature of that name
+//! - [`store`][]: uploading, listing, downloading and deleting objects
+//! - `storage`: where the objects are: in a [`directory`], or in the `cloud` with the feature of that
+//!   name
 //! - [`catalogue`][]: what a backup contains
 //! - [`moment`][]: the time or zxid to restore; [`plan`]: choosing the objects for a moment
 //! - [`range`][]: choosing the objects for the changes between two moments
@@ -28,6 +29,7 @@ pub mod object;
 pub mod plan;
 pub mod range;
 pub mod retention;
+mod storage;
 pub mod store;
 pub mod upload;
 pub mod write;

@@ -6,38 +6,35 @@
 use std::future::ready;
 use std::io;
 use std::iter;
-use std::path::{Path as FilePath, PathBuf};
+use std::mem;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::local::LocalFileSystem;
-use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use futures_util::TryStreamExt;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_store::disk::{Disk, DiskFile, OpenMode, OsDisk, read_full_at};
 use roo_store::error::IoContext;
 use roo_store::file_name::Compression;
-use tokio::task::spawn_blocking;
 
 use crate::catalogue::{Catalogue, History};
 use crate::directory::Directory;
 use crate::error::BackupError;
 use crate::location::{Credentials, Location};
 use crate::object::{Digest, Hasher, LOGS, SNAPSHOTS, Segment, Snapshot};
+use crate::storage::{Entry, Storage};
 
 /// Larger objects are uploaded and downloaded in parts of this size. Only one part is in memory at
 /// a time.
 const PART: usize = 8 << 20;
 /// The number of parts to aim for at most, safely below S3's limit of 10,000.
 const MAX_PARTS: u64 = 9_000;
+/// How many segments are deleted at a time: the most that S3 accepts in one request.
+const DELETE_BATCH: usize = 1000;
 
 /// A handle to the storage of a backup: a directory or a bucket.
 #[derive(Clone, Debug)]
 pub struct Store {
-    objects: Arc<dyn ObjectStore>,
-    prefix: String,
-    /// Writes the objects if they're in a directory.
-    directory: Option<Directory>,
+    storage: Arc<dyn Storage>,
     /// The backup's location, for messages.
     url: String,
 }
@@ -51,15 +48,10 @@ impl Store {
     #[cfg_attr(not(feature = "cloud"), expect(unused_variables))]
     pub fn open(location: &Location, credentials: &Credentials) -> Result<Self, BackupError> {
         let url = location.to_string();
-        let failed = storage_error("open", &url);
-        match location {
+        let storage: Arc<dyn Storage> = match location {
             Location::Directory(path) => {
                 let root = OsDisk.canonical(path).at("open", path)?;
-                let objects = LocalFileSystem::new_with_prefix(&root).map_err(failed)?;
-                Ok(Self {
-                    directory: Some(Directory::new(&root)),
-                    ..Self::new(Arc::new(objects), "", &url)
-                })
+                Arc::new(Directory::new(&root))
             }
             #[cfg(feature = "cloud")]
             Location::Bucket {
@@ -67,12 +59,17 @@ impl Store {
                 bucket,
                 prefix,
             } => {
-                let objects = crate::cloud::connect(*cloud, bucket, credentials).map_err(failed)?;
-                Ok(Self::new(objects, prefix, &url))
+                let objects = crate::cloud::connect(*cloud, bucket, credentials);
+                Arc::new(crate::cloud::Bucket {
+                    objects: objects.map_err(|error| BackupError::storage("open", &url, error))?,
+                    prefix: prefix.clone(),
+                    url: url.clone(),
+                })
             }
             #[cfg(not(feature = "cloud"))]
-            Location::Bucket { .. } => Err(BackupError::NoCloud(url.clone())),
-        }
+            Location::Bucket { .. } => return Err(BackupError::NoCloud(url)),
+        };
+        Ok(Self::new(storage, url))
     }
 
     /// Opens a backup for writing; creates the directory if it doesn't exist.
@@ -114,21 +111,11 @@ impl Store {
     /// # Errors
     /// If it has disappeared, for example because its disk isn't mounted any more.
     pub async fn require_directory(&self) -> Result<(), BackupError> {
-        match self.directory.clone() {
-            Some(directory) => spawn_blocking(move || directory.require_marker()).await?,
-            None => Ok(()),
-        }
+        self.storage.require_present().await
     }
 
-    /// A backup in any implementation of object storage. `url` names it in messages.
-    #[must_use]
-    pub fn new(objects: Arc<dyn ObjectStore>, prefix: &str, url: &str) -> Self {
-        Self {
-            objects,
-            prefix: prefix.to_owned(),
-            directory: None,
-            url: url.to_owned(),
-        }
+    pub(crate) fn new(storage: Arc<dyn Storage>, url: String) -> Self {
+        Self { storage, url }
     }
 
     /// Where the backup is, for messages.
@@ -137,40 +124,29 @@ impl Store {
         &self.url
     }
 
-    fn storage_error(&self, action: &'static str) -> impl Fn(object_store::Error) -> BackupError {
-        storage_error(action, &self.url)
-    }
-
-    pub(crate) fn path(&self, cluster_id: u64, kind: &str, name: &str) -> Path {
-        Path::from(format!("{}/{cluster_id:016x}/{kind}/{name}", self.prefix))
-    }
-
     /// Lists all snapshots and segments in the backup.
     ///
     /// # Errors
     /// If the storage fails.
     pub async fn catalogue(&self) -> Result<Catalogue, BackupError> {
-        let prefix = Path::from(self.prefix.clone());
         let mut catalogue = Catalogue::new(&self.url);
-        let mut found = self.objects.list(Some(&prefix));
-        while let Some(object) = found.try_next().await.map_err(self.storage_error("list"))? {
-            let parts = object.location.prefix_match(&prefix);
-            let parts: Vec<_> = parts.into_iter().flatten().collect();
-            let [cluster_id, kind, name] = parts.as_slice() else {
+        let mut found = self.storage.list("", "");
+        while let Some(object) = found.try_next().await? {
+            let [cluster_id, kind, name] = Vec::from_iter(object.path.split('/'))[..] else {
                 continue;
             };
-            let is_number = cluster_id.as_ref().len() == 16;
-            let cluster_id = u64::from_str_radix(cluster_id.as_ref(), 16).ok();
+            let is_number = cluster_id.len() == 16;
+            let cluster_id = u64::from_str_radix(cluster_id, 16).ok();
             let Some(cluster_id) = cluster_id.filter(|_| is_number) else {
                 continue;
             };
-            match kind.as_ref() {
+            match kind {
                 SNAPSHOTS => {
-                    let snapshot = Snapshot::parse(name.as_ref(), object.size);
+                    let snapshot = Snapshot::parse(name, object.len);
                     catalogue.history_mut(cluster_id).snapshots.extend(snapshot);
                 }
                 LOGS => {
-                    let segment = Segment::parse(name.as_ref(), object.size);
+                    let segment = Segment::parse(name, object.len);
                     catalogue.history_mut(cluster_id).segments.extend(segment);
                 }
                 _ => {}
@@ -187,11 +163,10 @@ impl Store {
     /// If the storage fails.
     pub async fn list_tail(&self, cluster_id: u64) -> Result<History, BackupError> {
         let mut end = History::new(cluster_id);
-        let prefix = self.path(cluster_id, SNAPSHOTS, "");
-        let mut found = self.objects.list(Some(&prefix));
-        while let Some(object) = found.try_next().await.map_err(self.storage_error("list"))? {
-            let name = object.location.filename().unwrap_or_default();
-            end.snapshots.extend(Snapshot::parse(name, object.size));
+        let mut found = self.storage.list(&dir(cluster_id, SNAPSHOTS), "");
+        while let Some(object) = found.try_next().await? {
+            end.snapshots
+                .extend(Snapshot::parse(object.name(), object.len));
         }
         end.sort();
         let from = end.snapshots.iter().rev().take(2).next_back();
@@ -210,12 +185,10 @@ impl Store {
         cluster_id: u64,
         after: Zxid,
     ) -> Result<Vec<Segment>, BackupError> {
-        let prefix = self.path(cluster_id, LOGS, "");
-        let offset = self.path(cluster_id, LOGS, &Segment::name_prefix(after));
-        let found = self.objects.list_with_offset(Some(&prefix), &offset);
+        let offset = object_path(cluster_id, LOGS, &Segment::name_prefix(after));
+        let found = self.storage.list(&dir(cluster_id, LOGS), &offset);
         let segments = found.try_filter_map(|object| ready(Ok(parse_segment(&object))));
-        let segments = segments.try_collect::<Vec<_>>().await;
-        let mut segments = segments.map_err(self.storage_error("list"))?;
+        let mut segments: Vec<_> = segments.try_collect().await?;
         segments.sort_by_key(|segment| (segment.after, segment.last));
         Ok(segments)
     }
@@ -230,13 +203,10 @@ impl Store {
         segment: &Segment,
         content: Vec<u8>,
     ) -> Result<(), BackupError> {
-        let path = self.path(cluster_id, LOGS, &segment.name());
-        if let Some(directory) = self.directory.clone() {
-            let content = iter::once(Ok(content));
-            return spawn_blocking(move || directory.put(path.as_ref(), content)).await?;
-        }
-        let put = self.objects.put(&path, content.into()).await;
-        put.map(|_| ()).map_err(self.storage_error("write to"))
+        let path = object_path(cluster_id, LOGS, &segment.name());
+        self.storage
+            .put(&path, Box::new(iter::once(Ok(content))))
+            .await
     }
 
     /// Uploads a snapshot from a file.
@@ -249,40 +219,14 @@ impl Store {
         snapshot: &Snapshot,
         file: SourceFile,
     ) -> Result<(), BackupError> {
-        let path = self.path(cluster_id, SNAPSHOTS, &snapshot.name());
+        let path = object_path(cluster_id, SNAPSHOTS, &snapshot.name());
         let part = usize::try_from(snapshot.len / MAX_PARTS).unwrap_or(usize::MAX);
         let part = part.max(PART);
-        if let Some(directory) = self.directory.clone() {
-            let offsets = (0..snapshot.len).step_by(part);
-            let content = offsets.map(move |offset| file.read(offset, part));
-            return spawn_blocking(move || directory.put(path.as_ref(), content)).await?;
-        }
-        if snapshot.len <= part as u64 {
-            let content = file.read(0, part)?;
-            let put = self.objects.put(&path, content.into()).await;
-            return put.map(|_| ()).map_err(self.storage_error("write to"));
-        }
-        let failed = self.storage_error("write to");
-        let mut upload = self.objects.put_multipart(&path).await.map_err(&failed)?;
-        let mut offset = 0;
-        let sent = loop {
-            if offset >= snapshot.len {
-                break upload.complete().await.map(|_| ()).map_err(&failed);
-            }
-            let content = match file.read(offset, part) {
-                Ok(content) => content,
-                Err(error) => break Err(error),
-            };
-            offset += content.len() as u64;
-            if let Err(error) = upload.put_part(content.into()).await {
-                break Err(failed(error));
-            }
-        };
-        if sent.is_err() {
-            // If this fails, the storage keeps the parts until it cleans up, but shows no object.
-            let _ = upload.abort().await;
-        }
-        sent
+        let offsets = Vec::from_iter((0..snapshot.len).step_by(part));
+        let parts = offsets
+            .into_iter()
+            .map(move |offset| file.read(offset, part));
+        self.storage.put(&path, Box::new(parts)).await
     }
 
     /// Deletes snapshots, and the segments that end at or before a zxid. Returns the number of
@@ -296,45 +240,39 @@ impl Store {
         snapshots: &[Snapshot],
         logs_upto: Zxid,
     ) -> Result<usize, BackupError> {
-        let names = snapshots.iter().map(Snapshot::name);
-        let names = names.map(|name| Ok(self.path(cluster_id, SNAPSHOTS, &name)));
-        let names: Vec<_> = names.collect();
-        let prefix = self.path(cluster_id, LOGS, "");
-        let logs = self.objects.list(Some(&prefix));
-        let logs = logs.try_filter_map(move |object| {
-            let is_old = parse_segment(&object).is_some_and(|segment| segment.last <= logs_upto);
-            ready(Ok(is_old.then_some(object.location)))
-        });
-        let paths = stream::iter(names).chain(logs).boxed();
-        let mut deleted = self.objects.delete_stream(paths);
-        let mut count = 0;
-        while let Some(outcome) = deleted.next().await {
-            match outcome {
-                Ok(_) => count += 1,
-                // Another server has deleted it.
-                Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.storage_error("delete objects of")(error)),
+        let paths: Vec<_> = snapshots
+            .iter()
+            .map(|it| object_path(cluster_id, SNAPSHOTS, &it.name()))
+            .collect();
+        let mut count = self.storage.delete(paths).await?;
+        let mut found = self.storage.list(&dir(cluster_id, LOGS), "");
+        let mut old = Vec::new();
+        while let Some(object) = found.try_next().await? {
+            if parse_segment(&object).is_some_and(|segment| segment.last <= logs_upto) {
+                old.push(object.path);
+            }
+            if old.len() == DELETE_BATCH {
+                count += self.storage.delete(mem::take(&mut old)).await?;
             }
         }
-        Ok(count)
+        Ok(count + self.storage.delete(old).await?)
     }
 
     /// Downloads an object to a new file, and checks its digest. It uses one request per part, so
     /// that a large object doesn't run into the request timeout.
     pub(crate) async fn get(
         &self,
-        path: &Path,
+        path: &str,
         (digest, len): (Digest, u64),
         disk: &dyn Disk,
-        target: &FilePath,
+        target: &Path,
     ) -> Result<(), BackupError> {
         let mut file = disk.open(target, OpenMode::Create).at("create", target)?;
         let mut hasher = Hasher::default();
         let mut offset = 0;
         while offset < len {
             let part = offset..len.min(offset + PART as u64);
-            let bytes = self.objects.get_range(path, part).await;
-            let bytes = bytes.map_err(self.storage_error("read"))?;
+            let bytes = self.storage.read(path, part).await?;
             if bytes.is_empty() {
                 break;
             }
@@ -353,17 +291,17 @@ impl Store {
     }
 }
 
-fn storage_error(action: &'static str, url: &str) -> impl Fn(object_store::Error) -> BackupError {
-    let url = url.to_owned();
-    move |source| BackupError::Storage {
-        action,
-        url: url.clone(),
-        source: Box::new(source),
-    }
+/// The directory with a cluster's snapshots or segments.
+fn dir(cluster_id: u64, kind: &str) -> String {
+    format!("{cluster_id:016x}/{kind}")
 }
 
-fn parse_segment(object: &ObjectMeta) -> Option<Segment> {
-    Segment::parse(object.location.filename()?, object.size)
+pub(crate) fn object_path(cluster_id: u64, kind: &str, name: &str) -> String {
+    format!("{}/{name}", dir(cluster_id, kind))
+}
+
+fn parse_segment(object: &Entry) -> Option<Segment> {
+    Segment::parse(object.name(), object.len)
 }
 
 /// A file to upload.
@@ -377,7 +315,7 @@ impl SourceFile {
     ///
     /// # Errors
     /// If it can't be opened.
-    pub fn open(disk: &dyn Disk, path: &FilePath) -> Result<Self, BackupError> {
+    pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, BackupError> {
         let file = disk.open(path, OpenMode::Read).at("open", path)?;
         let path = path.to_path_buf();
         Ok(Self { path, file })

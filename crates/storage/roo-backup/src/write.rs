@@ -20,7 +20,7 @@ use crate::error::BackupError;
 use crate::moment::Moment;
 use crate::object::{LOGS, SNAPSHOTS, Segment};
 use crate::plan::{Cut, Plan};
-use crate::store::Store;
+use crate::store::{Store, object_path};
 
 /// Records are written in batches of about this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -64,14 +64,14 @@ impl Plan {
         } = self;
         let name = snapshot_name(snapshot.zxid, snapshot.compression);
         let temporary = dir.join(format!("{TEMPORARY_PREFIX}{name}"));
-        let object = store.path(*history, SNAPSHOTS, &snapshot.name());
+        let object = object_path(*history, SNAPSHOTS, &snapshot.name());
         let content = (snapshot.digest, snapshot.len);
         store
             .get(&object, content, disk.as_ref(), &temporary)
             .await?;
         let mut log = LogBuilder::new(self, disk, &dir);
         for segment in &self.segments {
-            let object = store.path(*history, LOGS, &segment.name());
+            let object = object_path(*history, LOGS, &segment.name());
             let (content, path) = ((segment.digest, segment.len), &log.download_path);
             store.get(&object, content, disk.as_ref(), path).await?;
             log.add(segment)?;

@@ -1,17 +1,10 @@
-use std::collections::VecDeque;
-use std::fmt;
-use std::path::Path as FilePath;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Mutex;
 
 use async_trait::async_trait;
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
-use object_store::memory::InMemory;
-use object_store::path::Path;
-use object_store::{
-    CopyOptions, GetOptions, GetRange, GetResult, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
-};
+use futures_util::{StreamExt, stream};
 use proptest::prelude::*;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::OpenMode;
@@ -25,6 +18,8 @@ use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use super::*;
 use crate::moment::Moment;
 use crate::object::SNAPSHOTS;
+use crate::storage::{Entry, Listing, Parts, Storage};
+use crate::store::object_path;
 use crate::write::tests::payload;
 
 const HISTORY: u64 = 7;
@@ -42,87 +37,69 @@ enum Fault {
 /// Object storage in memory that fails on demand.
 #[derive(Debug, Default)]
 struct FaultyStore {
-    objects: InMemory,
+    objects: Mutex<BTreeMap<String, Vec<u8>>>,
     /// The next requests' faults.
     faults: Mutex<VecDeque<Option<Fault>>>,
 }
 
-fn failed() -> object_store::Error {
-    object_store::Error::Generic {
-        store: "faulty",
-        source: "no connection".into(),
-    }
+fn failed() -> BackupError {
+    BackupError::storage("reach", "the backup", "no connection")
 }
 
 impl FaultyStore {
     fn next(&self) -> Option<Fault> {
         self.faults.lock().unwrap().pop_front().flatten()
     }
-}
 
-impl fmt::Display for FaultyStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("faulty")
+    fn count(&self) -> usize {
+        self.objects.lock().unwrap().len()
     }
 }
 
 #[async_trait]
-impl ObjectStore for FaultyStore {
-    async fn put_opts(&self, at: &Path, what: PutPayload, how: PutOptions) -> Result<PutResult> {
+impl Storage for FaultyStore {
+    fn list(&self, dir: &str, after: &str) -> Listing {
+        if self.next().is_some() {
+            return stream::iter([Err(failed())]).boxed();
+        }
+        let objects = self.objects.lock().unwrap();
+        let found = objects
+            .iter()
+            .filter(|(path, _)| path.starts_with(dir) && path.as_str() > after);
+        let found = found.map(|(path, content)| {
+            let (path, len) = (path.clone(), content.len() as u64);
+            Ok(Entry { path, len })
+        });
+        stream::iter(Vec::from_iter(found)).boxed()
+    }
+
+    async fn put(&self, path: &str, parts: Parts) -> Result<(), BackupError> {
+        let content = parts.collect::<Result<Vec<_>, _>>()?.concat();
         let fault = self.next();
-        if fault == Some(Fault::Refused) {
-            return Err(failed());
+        if fault != Some(Fault::Refused) {
+            self.objects.lock().unwrap().insert(path.into(), content);
         }
-        let put = self.objects.put_opts(at, what, how).await?;
-        fault.map_or(Ok(put), |_| Err(failed()))
+        fault.map_or(Ok(()), |_| Err(failed()))
     }
 
-    async fn put_multipart_opts(
-        &self,
-        at: &Path,
-        how: PutMultipartOptions,
-    ) -> Result<Box<dyn MultipartUpload>> {
-        self.objects.put_multipart_opts(at, how).await
-    }
-
-    async fn get_opts(&self, at: &Path, how: GetOptions) -> Result<GetResult> {
+    async fn read(&self, path: &str, range: Range<u64>) -> Result<Vec<u8>, BackupError> {
+        let [start, end] = [range.start, range.end].map(|it| usize::try_from(it).unwrap());
         // More takes too long for a request.
-        let len = match &how.range {
-            Some(GetRange::Bounded(part)) => part.end - part.start,
-            _ => u64::MAX,
-        };
-        if len > 8 << 20 {
+        if end - start > 8 << 20 {
             return Err(failed());
         }
-        self.objects.get_opts(at, how).await
+        let objects = self.objects.lock().unwrap();
+        Ok(objects.get(path).ok_or_else(failed)?[start..end].to_vec())
     }
 
-    fn delete_stream(
-        &self,
-        paths: BoxStream<'static, Result<Path>>,
-    ) -> BoxStream<'static, Result<Path>> {
-        self.objects.delete_stream(paths)
-    }
-
-    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        match self.next() {
-            Some(_) => stream::iter([Err(failed())]).boxed(),
-            None => self.objects.list(prefix),
-        }
-    }
-
-    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.objects.list_with_delimiter(prefix).await
-    }
-
-    async fn copy_opts(&self, from: &Path, to: &Path, how: CopyOptions) -> Result<()> {
-        self.objects.copy_opts(from, to, how).await
+    async fn delete(&self, paths: Vec<String>) -> Result<usize, BackupError> {
+        let mut objects = self.objects.lock().unwrap();
+        Ok(paths.iter().filter_map(|path| objects.remove(path)).count())
     }
 }
 
 fn store(objects: &Arc<FaultyStore>) -> Store {
-    let objects: Arc<dyn ObjectStore> = Arc::<FaultyStore>::clone(objects);
-    Store::new(objects, "prefix", "the backup")
+    Store::new(Arc::<FaultyStore>::clone(objects), "the backup".into())
 }
 
 /// A data directory with committed transactions. Each takes a second.
@@ -138,7 +115,7 @@ struct TestServer {
 impl TestServer {
     fn new() -> Self {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
-        let root = FilePath::new("/data");
+        let root = Path::new("/data");
         let dir = DataDir::open(disk.as_ref(), root, root, true).unwrap();
         let options = LogOptions {
             preallocate: 0,
@@ -225,7 +202,7 @@ async fn restore(objects: &Arc<FaultyStore>, moment: Moment) -> i64 {
     let store = store(objects);
     let plan = store.catalogue().await.unwrap().plan(moment).unwrap();
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
-    let root = FilePath::new("/restored");
+    let root = Path::new("/restored");
     let written = plan.write(&store, &disk, root).await.unwrap();
     let dir = root.join(VERSION_DIR);
     let snapshot = list_snapshots(disk.as_ref(), &dir).unwrap()[0].zxid;
@@ -341,17 +318,17 @@ async fn one_server_works_until_it_fails() {
             if rank == 0 && (20..40).contains(&round) {
                 continue;
             }
-            let before = objects.objects.list(None).count().await;
+            let before = objects.count();
             let at = data.situation(now, u64::try_from(rank).unwrap());
             server.round(&at).await.unwrap();
-            let after = objects.objects.list(None).count().await;
+            let after = objects.count();
             give_way(server).await;
             if after > before {
                 saved.push((round, rank));
             }
         }
     }
-    let by = |server: usize, rounds: std::ops::Range<i32>| {
+    let by = |server: usize, rounds: Range<i32>| {
         let found = saved
             .iter()
             .filter(|(round, rank)| rounds.contains(round) && *rank == server);
@@ -432,7 +409,7 @@ fn copy(shared: i64) -> TestServer {
     copy
 }
 
-fn is_divergence(outcome: &std::result::Result<Progress, UploadError>) -> bool {
+fn is_divergence(outcome: &Result<Progress, UploadError>) -> bool {
     matches!(outcome, Err(UploadError::Divergence { .. }))
 }
 
@@ -510,7 +487,7 @@ async fn run_clone(step: i64) {
         now += TAKEOVER_MS;
         data.commit(step);
         let outcome = server.round(&data.situation(now, 0)).await;
-        let count = objects.objects.list(None).count().await;
+        let count = objects.count();
         match stopped {
             None if is_divergence(&outcome) => stopped = Some(count),
             None => assert!(outcome.is_ok(), "{outcome:?}"),
@@ -577,7 +554,7 @@ async fn a_wrong_clock_causes_no_more_snapshots() {
         let objects = Arc::new(FaultyStore::default());
         let mut data = TestServer::new();
         let mut server = data.uploader(&objects);
-        let mut rounds = async |times: std::ops::Range<u64>| {
+        let mut rounds = async |times: Range<u64>| {
             for round in times {
                 data.commit(1);
                 data.take_snapshot();
@@ -624,14 +601,7 @@ async fn deleted_objects_are_noticed() {
     data.commit(10);
     let mut server = data.uploader(&objects);
     save(&data, &mut server, [1, 2, 3]).await;
-    let found: Vec<_> = objects.objects.list(None).collect().await;
-    for object in found {
-        objects
-            .objects
-            .delete(&object.unwrap().location)
-            .await
-            .unwrap();
-    }
+    objects.objects.lock().unwrap().clear();
     let at = data.situation(IDLE_CHECK_MS + 3, 0);
     let progress = server.round(&at).await.unwrap();
     assert_eq!((progress.saved, progress.snapshot), (Zxid::ZERO, None));
@@ -648,7 +618,7 @@ async fn deleted_objects_are_noticed() {
 async fn large_objects_are_downloaded_in_parts() {
     let store = store(&Arc::default());
     let disk = SimDisk::new();
-    let (from, to) = (FilePath::new("/from"), FilePath::new("/to"));
+    let (from, to) = (Path::new("/from"), Path::new("/to"));
     let content = vec![7; (20 << 20) + 1];
     let mut file = disk.open(from, OpenMode::Create).unwrap();
     file.write_at(0, &content).unwrap();
@@ -663,7 +633,7 @@ async fn large_objects_are_downloaded_in_parts() {
     let (snapshot, source) = describe(from);
     let put = store.put_snapshot(HISTORY, &snapshot, source);
     put.await.unwrap();
-    let object = store.path(HISTORY, SNAPSHOTS, &snapshot.name());
+    let object = object_path(HISTORY, SNAPSHOTS, &snapshot.name());
     let got = store.get(&object, (snapshot.digest, snapshot.len), &disk, to);
     got.await.unwrap();
     assert_eq!(describe(to).0, snapshot);
