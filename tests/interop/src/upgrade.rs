@@ -21,7 +21,7 @@ pub(crate) struct UpgradeArgs {
     /// The number of servers.
     #[arg(long, default_value_t = 3)]
     servers: usize,
-    /// The other build has an older major version of the peer protocol, as 0.3.0 does: check that
+    /// The other build has an older major version of the peer protocol: check that
     /// it's rejected, and then upgrade all servers at once.
     #[arg(long)]
     incompatible: bool,

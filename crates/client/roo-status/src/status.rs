@@ -4,7 +4,6 @@
 //!
 //! Every field is optional in the JSON, so that different versions can read each other's status.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use roo_proto::ids::Zxid;

@@ -15,7 +15,7 @@ use crate::epoch_file::EpochFile;
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, list_snapshots};
 use crate::log::reader::last_zxid;
-use crate::meta::{self, Meta, legacy};
+use crate::meta::{self, Meta};
 use crate::metadata_file::{self, FORMAT, Fields, staged_path};
 use crate::{small_file, state_file};
 
@@ -257,12 +257,10 @@ pub fn require_apaches_logs(
 }
 
 pub(crate) fn read_pair_id(disk: &dyn Disk, logs: &Path) -> Result<Option<u64>, StoreError> {
-    for path in [PAIR_FILE, legacy::IDENTITY].map(|name| logs.join(name)) {
-        if let Some(bytes) = metadata_file::reader(disk)(&path)? {
-            return Fields::decode(&bytes, &path, 0, |it| it.number("pair")).map(Some);
-        }
-    }
-    Ok(None)
+    let path = logs.join(PAIR_FILE);
+    let bytes = metadata_file::reader(disk)(&path)?;
+    let decode = |bytes: Vec<u8>| Fields::decode(&bytes, &path, 0, |it| it.number("pair"));
+    bytes.map(decode).transpose()
 }
 
 /// Durably writes [`PAIR_FILE`], unless it already has this content.

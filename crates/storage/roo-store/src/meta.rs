@@ -3,8 +3,6 @@
 //!
 //! `roo.state` has a second copy of the [`ClusterRecord`], so that either file can restore it.
 
-pub(crate) mod legacy;
-
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +53,7 @@ impl ClusterRecord {
                 .map(|_| Vec::from_iter(fields.all(key)).join("\n"))
         };
         Some(Self {
-            generation: fields.number("generation").unwrap_or(0),
+            generation: fields.number("generation")?,
             id: ClusterId {
                 id: fields.number("history")?,
                 is_settled: fields.is_set("settled"),
@@ -161,10 +159,7 @@ impl Meta {
         read_file: ReadFile<'_>,
         data_dir: &Path,
     ) -> Result<Option<(Self, PathBuf)>, StoreError> {
-        match metadata_file::read(read_file, &data_dir.join(NAME), Self::decode)? {
-            None => legacy::read(read_file, data_dir),
-            found => Ok(found),
-        }
+        metadata_file::read(read_file, &data_dir.join(NAME), Self::decode)
     }
 
     /// Records the directory's current `file_id`. If it has changed, the directory is a copy: its

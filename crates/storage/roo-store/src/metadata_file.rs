@@ -54,10 +54,6 @@ impl<'a> Fields<'a> {
         }
     }
 
-    pub(crate) const fn text(self) -> &'a str {
-        self.0
-    }
-
     /// All keys and values, in the order of the file.
     pub(crate) fn iter(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.0.lines().filter_map(|line| line.split_once('='))

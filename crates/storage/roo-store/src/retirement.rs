@@ -34,7 +34,6 @@ pub fn retire(disk: &dyn Disk, dir: &DataDir, date: &str) -> Result<Vec<PathBuf>
             to.move_in(disk, from, &from.join(&file.name))?;
         }
     }
-    meta::legacy::remove(disk, dir)?;
     small_file::remove(
         disk,
         &metadata_file::staged_path(&dir.root().join(meta::NAME)),

@@ -54,7 +54,7 @@ pub struct StoredState {
     /// raised here before it's raised in `acceptedEpoch` or `currentEpoch`, so a higher epoch in
     /// those files wasn't written by this server.
     pub member: Option<(ServerId, Epochs)>,
-    /// A copy of the record in `roo.meta`, as it was when this file was replaced. Version 0.3.0 wrote none.
+    /// A copy of the record in `roo.meta`, as it was when this file was replaced.
     pub cluster: Option<ClusterRecord>,
     /// The last zxid before each epoch. An entry is saved before the epoch's first record is
     /// written.

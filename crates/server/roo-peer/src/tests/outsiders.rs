@@ -1,7 +1,6 @@
 //! Tests of the shared secret, and of floods of unidentified connections.
 
 use roo_credentials::peer_secret::Secret;
-
 use roo_testkit::wait::await_true;
 
 use super::*;

@@ -145,8 +145,8 @@ fn load_for_member(
             let proven = ProvenServers::parse(&String::from_utf8_lossy(&text));
             if proven.all && !text.starts_with(b"all\n") {
                 tracing::warn!(
-                    "{} is damaged or from an older version, so all servers must have the shared \
-                     secret: give it to those that lack it",
+                    "{} is damaged, so all servers must have the shared secret: give it to \
+                     those that lack it",
                     proven_path.display()
                 );
             }

@@ -4,7 +4,6 @@ use roo_config::ServerConfig;
 use roo_server::admin::command::{COMMANDS, Command};
 use roo_server::client::administration::Arguments;
 use roo_server::server::RunningServer;
-use roo_testkit::text::assert_contains;
 
 use crate::client::{Client, serve};
 

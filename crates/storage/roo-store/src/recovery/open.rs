@@ -26,7 +26,6 @@ use crate::injected_bugs::{self, Bug};
 use crate::log::reader::{FileReader, LogWarning};
 use crate::log::truncate::{copy_file, copy_records};
 use crate::log_location::{self, LogLocation};
-use crate::meta::legacy;
 use crate::replaced_files::{Reason, ReplacedFiles};
 use crate::state_file::StoredState;
 use crate::store::{Store, refuse_endless_repairs};
@@ -518,7 +517,7 @@ pub(super) fn save_metadata(
     meta.change(|meta| (meta.has_state, meta.logs) = (true, logs.clone()));
     meta.save()?;
     dir.mark_as_used(disk);
-    legacy::remove(disk, dir)
+    Ok(())
 }
 
 /// Records the damage in `roo.state`, and then moves the unusable files aside. The predecessors of

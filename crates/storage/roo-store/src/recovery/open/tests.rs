@@ -621,55 +621,6 @@ fn a_directory_of_apache_is_trusted_and_protected_from_then_on() {
     assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Damage));
 }
 
-/// Writes the id of `of` into the text that begins at `offset` in a file, so that the directory doesn't
-/// count as a copy.
-fn claim(disk: &SimDisk, file: &Path, offset: usize, of: &Path) {
-    let bytes = small_file::read(disk, file, 1 << 20).unwrap().unwrap();
-    let text = small_file::without_checksum(&bytes[offset..]).unwrap();
-    let old = text.lines().find_map(|line| line.strip_prefix("place="));
-    let text = text.replace(old.unwrap(), &disk.file_id(of).unwrap());
-    let bytes = [&bytes[..offset], &small_file::with_checksum(&text)].concat();
-    overwrite(disk, file, &bytes);
-}
-
-/// The files are from one of three servers that were killed in their second epoch.
-#[test]
-fn a_directory_of_version_0_3_0_opens_without_a_recovery() {
-    let (disk, root) = (SimDisk::new(), Path::new(ROOT));
-    // This leaves an empty snapshot in the format of these tests.
-    drop(Server::on(&disk, MEMBER));
-    make_apaches(&disk);
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/member-0.3.0");
-    for name in [
-        "roo.identity",
-        "roo.ensemble",
-        "version-2/roo.state",
-        "version-2/acceptedEpoch",
-        "version-2/currentEpoch",
-        "version-2/log.100000001",
-        "version-2/log.200000001",
-    ] {
-        let bytes = std::fs::read(source.join(name)).unwrap();
-        small_file::replace(&disk, &root.join(name), &bytes).unwrap();
-    }
-    claim(
-        &disk,
-        &root.join("roo.identity"),
-        0,
-        &root.join("version-2"),
-    );
-    claim(&disk, &path("roo.state"), 2 * SECTOR, &path("roo.state"));
-    let server = Server::on(&disk, MEMBER);
-    assert_eq!((server.cause(), server.opened.epochs.current), (None, 2));
-    assert_eq!(server.history, [zxids(1, 1..=3), zxids(2, 1..=3)].concat());
-    assert_eq!(server.store.health().findings, []);
-    let cluster = meta::Meta::read(&disk, root).unwrap().unwrap().cluster;
-    assert_eq!(cluster.id.id, 0x2f5b_82a2_32c4_ce91);
-    assert_eq!(cluster.ensembles.active.unwrap().members.len(), 3);
-    let names = Vec::from_iter(disk.list(root).unwrap().into_iter().map(|it| it.name));
-    assert_eq!(names, [meta::NAME, "version-2"]);
-}
-
 #[test]
 fn a_member_keeps_what_another_program_has_added_but_only_trusts_it_after_a_clean_stop() {
     for (was_closed, cause) in [(false, Some(Cause::Outdated)), (true, None)] {
