@@ -57,12 +57,12 @@ pub(super) fn sanitize_text(text: &str) -> String {
         .collect()
 }
 
-/// Decodes a Hello. The protobuf field `history` carries the cluster id.
+/// Decodes a Hello.
 pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
     let purpose = match hello.purpose() {
         pb::Purpose::Election => Purpose::Election,
         pb::Purpose::Follow => Purpose::Follow,
-        pb::Purpose::Ask => Purpose::Query,
+        pb::Purpose::Query => Purpose::Query,
         // The purpose doesn't matter if the major version differs.
         pb::Purpose::Unspecified if hello.major != MAJOR => Purpose::Election,
         pb::Purpose::Unspecified => {
@@ -71,7 +71,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
     };
     // Limit: the sender isn't authenticated yet, so cap its list of the members with the shared
     // secret.
-    let proven = hello.proven.iter().take(MAX_MEMBERS);
+    let with_secret = hello.members_with_secret.iter().take(MAX_MEMBERS);
     let port = |number| u16::try_from(number).ok().filter(|port| *port != 0);
     Ok(Hello {
         major: hello.major,
@@ -87,12 +87,12 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
             plain: port(hello.client_port),
             secure: port(hello.secure_client_port),
         },
-        members_with_secret: proven.map(|id| ServerId(*id)).collect(),
-        cluster_id: hello.history.map(|history| ClusterId {
-            id: history.id,
-            is_settled: history.settled,
-            is_original: history.original,
-            original_backup: history.original_backup,
+        members_with_secret: with_secret.map(|id| ServerId(*id)).collect(),
+        cluster_id: hello.cluster_id.map(|cluster| ClusterId {
+            id: cluster.id,
+            is_settled: cluster.settled,
+            is_original: cluster.original,
+            original_backup: cluster.original_backup,
         }),
         nonce: match hello.nonce.is_empty() {
             true => None,

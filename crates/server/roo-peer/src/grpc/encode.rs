@@ -35,12 +35,12 @@ pub(super) fn hello(hello: &Hello) -> pb::Frame {
     frame(FrameKind::Hello(hello_message(hello)))
 }
 
-/// Encodes a Hello without its frame. The protobuf field `history` carries the cluster id.
+/// Encodes a Hello without its frame.
 fn hello_message(hello: &Hello) -> pb::Hello {
     let purpose = match hello.purpose {
         Purpose::Election => pb::Purpose::Election,
         Purpose::Follow => pb::Purpose::Follow,
-        Purpose::Query => pb::Purpose::Ask,
+        Purpose::Query => pb::Purpose::Query,
     };
     pb::Hello {
         major: hello.major,
@@ -54,12 +54,12 @@ fn hello_message(hello: &Hello) -> pb::Hello {
         software: hello.software.clone(),
         client_port: hello.client_ports.plain.map_or(0, u32::from),
         secure_client_port: hello.client_ports.secure.map_or(0, u32::from),
-        proven: hello.members_with_secret.iter().map(|id| id.0).collect(),
-        history: hello.cluster_id.map(|history| pb::History {
-            id: history.id,
-            settled: history.is_settled,
-            original: history.is_original,
-            original_backup: history.original_backup,
+        members_with_secret: hello.members_with_secret.iter().map(|id| id.0).collect(),
+        cluster_id: hello.cluster_id.map(|cluster| pb::ClusterId {
+            id: cluster.id,
+            settled: cluster.is_settled,
+            original: cluster.is_original,
+            original_backup: cluster.original_backup,
         }),
         nonce: hello
             .nonce

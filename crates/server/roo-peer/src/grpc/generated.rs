@@ -84,7 +84,7 @@ pub struct Hello {
     pub software: ::prost::alloc::string::String,
     /// The history in the sender's files; absent if the sender doesn't track it.
     #[prost(message, optional, tag = "9")]
-    pub history: ::core::option::Option<History>,
+    pub cluster_id: ::core::option::Option<ClusterId>,
     /// 32 random bytes, if the sender is a caller that has the shared secret.
     #[prost(bytes = "bytes", tag = "10")]
     pub nonce: ::prost::bytes::Bytes,
@@ -96,7 +96,7 @@ pub struct Hello {
     pub login: ::core::option::Option<Login>,
     /// The members known to have the secret. Ignored until the sender has proved that it has it, too.
     #[prost(int64, repeated, tag = "13")]
-    pub proven: ::prost::alloc::vec::Vec<i64>,
+    pub members_with_secret: ::prost::alloc::vec::Vec<i64>,
     /// The sender's plaintext client port, for operators' tools; 0 if it has none.
     #[prost(uint32, tag = "14")]
     pub client_port: u32,
@@ -109,7 +109,7 @@ pub struct Hello {
 }
 /// Identifies a transaction history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct History {
+pub struct ClusterId {
     /// A random number.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
@@ -671,8 +671,8 @@ pub enum Purpose {
     Election = 1,
     /// A link from a learner to its leader.
     Follow = 2,
-    /// The caller's questions, one at a time.
-    Ask = 3,
+    /// The caller's queries, one at a time.
+    Query = 3,
 }
 impl Purpose {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -684,7 +684,7 @@ impl Purpose {
             Self::Unspecified => "PURPOSE_UNSPECIFIED",
             Self::Election => "ELECTION",
             Self::Follow => "FOLLOW",
-            Self::Ask => "ASK",
+            Self::Query => "QUERY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -693,7 +693,7 @@ impl Purpose {
             "PURPOSE_UNSPECIFIED" => Some(Self::Unspecified),
             "ELECTION" => Some(Self::Election),
             "FOLLOW" => Some(Self::Follow),
-            "ASK" => Some(Self::Ask),
+            "QUERY" => Some(Self::Query),
             _ => None,
         }
     }
