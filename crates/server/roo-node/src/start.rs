@@ -498,7 +498,7 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
             cause,
             highest_known_position,
         }) if cause != Cause::Empty => tracing::warn!(
-            cause = cause.name(), %last, had = %highest_known_position,
+            cause = cause.name(), %last, %highest_known_position,
             "this server is recovering: it fetches the missing data from the leader, and doesn't \
              count towards a quorum until then"),
         None if opened.is_forced || !opened.recovery_reasons.is_empty() => {

@@ -102,7 +102,7 @@ impl StorageWorker {
             .recovering
             .is_some_and(|it| !it.cause.is_fault())
         {
-            tracing::info!(had = %recovering.highest_known_position.zxid, "this server's data directory has been emptied or restored");
+            tracing::info!(highest_known_position = %recovering.highest_known_position, "this server's data directory has been emptied or restored");
         } else {
             tracing::error!(
                 cause = recovering.cause.name(),

@@ -23,7 +23,7 @@ use crate::cleanup::{log_lost_writes, log_replaced_files, make_room};
 impl StorageWorker {
     /// Removes the records after `after` from the log, and keeps them aside.
     pub(super) fn truncate(&mut self, after: Zxid, host: &mut impl Host) -> Result<(), FatalError> {
-        tracing::info!(%after, had = %self.store.last(), "the leader doesn't have the end of this server's log");
+        tracing::info!(%after, last = %self.store.last(), "the leader doesn't have the end of this server's log");
         let mut replaced = self.replaced_files(after, Reason::Cut, host)?;
         host.update_durable_log(|log| log.on_truncated(after));
         self.store.truncate(after, &mut replaced)?;
