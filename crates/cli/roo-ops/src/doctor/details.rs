@@ -42,7 +42,7 @@ pub(super) async fn check_with_details(
         .servers
         .iter()
         .all(|it| matches!(it.details, Some(Err(NoDetails::Refused(_)))));
-    if is_refused && serves_strangers(connect).await.unwrap_or(false) {
+    if is_refused && allows_anonymous_clients(connect).await.unwrap_or(false) {
         health.findings.push(warning(
             "open to unauthorized access: this command could read without a login",
             "only ACLs and firewalls protect the data",
@@ -53,7 +53,7 @@ pub(super) async fn check_with_details(
 }
 
 /// Whether a server that isn't on loopback serves this command, although it has no credentials.
-async fn serves_strangers(connect: &ConnectArguments) -> Result<bool, Failure> {
+async fn allows_anonymous_clients(connect: &ConnectArguments) -> Result<bool, Failure> {
     let options = connect.options()?;
     if options.login().is_some() || options.tls().is_some_and(|it| it.certificate().is_some()) {
         return Ok(false);
