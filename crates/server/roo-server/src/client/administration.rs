@@ -15,7 +15,7 @@ use roo_telemetry::counters::Counters;
 
 use crate::access::{Location, Port, Principal};
 use crate::client::connection::Connection;
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::client::work_budget;
 use crate::shared::io_handle::ConnectionKey;
 
@@ -53,7 +53,7 @@ pub(super) fn is_token_login(op: i32, body: &[u8]) -> bool {
         && AdminRequest::decode(body).is_ok_and(|it| it.command == LOGIN_COMMAND)
 }
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// Checks the proof of the admin token, if there is one, and says where the token is.
     fn log_in_with_token(
         &mut self,

@@ -25,7 +25,7 @@ use roo_state::quota::SubtreeAccess;
 use roo_state::watch::WatcherId;
 
 use crate::client::connection::{Connection, Phase};
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::client::work_budget;
 use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser, payer_of};
 
@@ -215,7 +215,7 @@ fn postpone(conn: &mut Connection) -> Admission {
     Admission::Delayed
 }
 
-impl<'a> Round<'a> {
+impl<'a> ServeContext<'a> {
     /// Applies the limits of the client's tenants to a request.
     pub(super) fn apply_tenant_limits(
         &mut self,

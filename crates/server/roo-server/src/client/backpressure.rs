@@ -15,7 +15,7 @@ use roo_telemetry::counters::Counters;
 
 use crate::client::connection::{Connection, Phase};
 use crate::client::fair_share;
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::client::work_budget::REFUSED_READ_WORK;
 
 /// How long a large packet waits in its socket. It's then read anyway, because the connections that have
@@ -26,7 +26,7 @@ const MAX_INPUT_WAIT: Duration = Duration::from_secs(2);
 const LONG_READ_MS: u64 = 10;
 const MAX_PAUSE_MS: u64 = 500;
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// After a long read, which can't be divided because it's atomic, pauses the expensive work of all
     /// threads for as long. Otherwise the replica would wait for such a read each time that it locks the
     /// state, and fall behind until its lease lapses.

@@ -20,7 +20,7 @@ use roo_replica::replica::read_path::put_bad_request;
 use roo_state::state::State;
 
 use crate::client::connection::Connection;
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::shared::Shared;
 
 /// The parent of the virtual nodes. If a user has created a real node with this path, ClickHouse's
@@ -72,7 +72,7 @@ pub(super) fn may_be_virtual_node(path: &str) -> bool {
     path.starts_with(KEEPER)
 }
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// Maps a request's opcode to the operation to serve, and rejects ClickHouse's opcodes from
     /// other clients. Only needed for ClickHouse clients and for the opcodes of extensions.
     pub(super) fn translate(

@@ -19,7 +19,7 @@ use roo_telemetry::counters::Counters;
 
 use crate::client::admission::longest_wait_ms;
 use crate::client::connection::{Connection, Phase};
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::client::work_budget;
 use crate::security::auth::{self, EnsembleCheck};
 use crate::security::login_throttle;
@@ -38,7 +38,7 @@ pub(crate) struct HeldLogin {
     step: Option<Box<Result<Step, SaslError>>>,
 }
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// Adds an identity immediately, even while requests are in flight.
     pub(super) fn auth(
         &mut self,

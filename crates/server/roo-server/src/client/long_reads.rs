@@ -21,7 +21,7 @@ use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
 use crate::client::limit_warnings::{report_gap, report_list};
 use crate::client::reply_cache::{CacheKey, Lookup};
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::client::shared_output::SharedBody;
 use crate::client::work_budget;
 
@@ -39,7 +39,7 @@ pub(super) enum ReadProgress {
     Done,
 }
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// Serves a read that may need several steps or may use the reply cache.
     #[inline]
     pub(super) fn long_read(

@@ -5,10 +5,10 @@ use roo_proto::request::{self, MultiOp, Request, RequestHeader};
 
 use crate::client::admission::{each_path, path_in_multi};
 use crate::client::connection::Connection;
-use crate::client::serving::{Progress, Round};
+use crate::client::serving::{Progress, ServeContext};
 use crate::shared::sampler::{Load, source};
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// Serves a read, and offers it to the sampler once it's complete.
     #[inline]
     pub(super) fn read_and_sample(

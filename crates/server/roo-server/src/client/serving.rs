@@ -57,7 +57,7 @@ use crate::shared::tenants::Tenants;
 const LIGHT_WORK: usize = 2_000;
 
 /// The context for serving connections during one round of an I/O thread.
-pub(crate) struct Round<'a> {
+pub(crate) struct ServeContext<'a> {
     pub shared: &'a Shared,
     pub config: &'a ServerConfig,
     /// The applied state.
@@ -123,7 +123,7 @@ pub(super) enum Progress {
     Done,
 }
 
-impl Round<'_> {
+impl ServeContext<'_> {
     pub(super) fn key(&self, slot: u32, conn: &Connection) -> ConnectionKey {
         ConnectionKey {
             io: self.io_index,

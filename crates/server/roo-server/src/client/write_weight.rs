@@ -9,7 +9,7 @@ use roo_state::state::State;
 use roo_telemetry::counters::Counters;
 
 use crate::client::connection::Connection;
-use crate::client::serving::Round;
+use crate::client::serving::ServeContext;
 use crate::security::auth;
 
 /// Lighter writes are only limited by their number.
@@ -81,7 +81,7 @@ fn removed_bytes(state: &State, op: i32, body: &[u8], max_length: usize) -> usiz
     usize::try_from(total).map_or(max_length, |it| it.min(max_length))
 }
 
-impl Round<'_> {
+impl ServeContext<'_> {
     /// Whether a request for the replica must wait for other large ones. If it's large, the connection
     /// has a ticket for it afterwards.
     #[inline]

@@ -16,7 +16,7 @@ use roo_telemetry::stats::histogram::ValueBatcher;
 use super::{Sockets, publish_round_stats, slot_of, tls};
 use crate::client::connection::{Connection, Phase};
 use crate::client::scheduler::Scheduler;
-use crate::client::serving::{Round, RoundTally};
+use crate::client::serving::{RoundTally, ServeContext};
 use crate::client::transport::Transport;
 use crate::client::work_budget;
 use crate::shared::io_handle::IoHandle;
@@ -90,7 +90,7 @@ impl Sockets {
         self.take_outbox(&shared, &mut io_shared, now);
         self.scheduler.admit(limits::ROUND_CONNECTIONS);
         self.update_tenants(&state, &mut io_shared);
-        let mut round = Round {
+        let mut context = ServeContext {
             shared: &shared,
             config: &self.config,
             state: &state,
@@ -117,30 +117,30 @@ impl Sockets {
         };
         let (connections, scheduler) = (&mut self.connections, &mut self.scheduler);
         while let Some((slot, from, to)) = self.chunks.get(next.0).copied()
-            && round.work < LOCKED_WORK
+            && context.work < LOCKED_WORK
         {
             next.0 += 1;
             if let (Some(conn), Some(bytes)) = (connections.get_mut(slot), self.arena.get(from..to))
             {
-                first_turn(&mut round, scheduler, slot, conn, bytes);
+                first_turn(&mut context, scheduler, slot, conn, bytes);
             }
         }
         while let Some(slot) = scheduler.round().get(next.1).copied()
-            && round.work < LOCKED_WORK
+            && context.work < LOCKED_WORK
         {
             next.1 += 1;
             if let Some(conn) = connections.get_mut(slot).filter(|it| !it.input.is_empty()) {
-                first_turn(&mut round, scheduler, slot, conn, &[]);
+                first_turn(&mut context, scheduler, slot, conn, &[]);
             }
         }
         let more = next.0 < self.chunks.len() || next.1 < scheduler.round().len();
         while !more && let Some((slot, work)) = scheduler.next_full_turn() {
             if let Some(conn) = connections.get_mut(slot) {
-                deferred_turn(&mut round, scheduler, slot, conn, work);
+                deferred_turn(&mut context, scheduler, slot, conn, work);
             }
         }
-        let tally = std::mem::take(&mut round.tally);
-        drop(round);
+        let tally = std::mem::take(&mut context.tally);
+        drop(context);
         self.count_watches(&mut io_shared);
         drop(io_shared);
         drop(state);
@@ -217,7 +217,7 @@ impl Sockets {
 /// Serves a connection that has just become ready. It gets a full turn if the round has unused work
 /// budget, otherwise a light turn.
 fn first_turn(
-    round: &mut Round<'_>,
+    context: &mut ServeContext<'_>,
     scheduler: &mut Scheduler,
     slot: usize,
     conn: &mut Connection,
@@ -227,18 +227,18 @@ fn first_turn(
         conn.input.extend_from_slice(received);
         // Pings that are queued after a deferred request must still keep the session alive.
         if conn.readable && conn.phase == Phase::Serving {
-            round.io.touch(slot_of(slot), round.now);
+            context.io.touch(slot_of(slot), context.now);
         }
         return;
     }
-    round.full_turn = scheduler.unused_budget();
+    context.full_turn = scheduler.unused_budget();
     // This turn isn't charged for a large backlog of output, so it doesn't entitle the connection
     // to send one.
     conn.budget.had_full_turn |=
-        round.full_turn.is_some() && conn.unsent() <= limits::LIGHT_OUTPUT_BYTES;
-    let before = round.work;
-    serve_input(round, slot, conn, received);
-    scheduler.charge(slot, round.work - before, round.full_turn.is_some());
+        context.full_turn.is_some() && conn.unsent() <= limits::LIGHT_OUTPUT_BYTES;
+    let before = context.work;
+    serve_input(context, slot, conn, received);
+    scheduler.charge(slot, context.work - before, context.full_turn.is_some());
     if conn.budget.is_exhausted {
         scheduler.defer(slot);
     }
@@ -246,33 +246,38 @@ fn first_turn(
 
 /// Gives a deferred connection a full turn, with a budget of `work`.
 fn deferred_turn(
-    round: &mut Round<'_>,
+    context: &mut ServeContext<'_>,
     scheduler: &mut Scheduler,
     slot: usize,
     conn: &mut Connection,
     work: usize,
 ) {
-    let before = round.work;
-    round.work += work_budget::work_of_write(conn.unsent());
+    let before = context.work;
+    context.work += work_budget::work_of_write(conn.unsent());
     conn.budget.had_full_turn = true;
     let may_serve = conn.budget.may_serve(conn.unsent());
     if may_serve {
         conn.budget.is_exhausted = false;
-        round.full_turn = Some(work);
-        serve_input(round, slot, conn, &[]);
+        context.full_turn = Some(work);
+        serve_input(context, slot, conn, &[]);
     }
-    scheduler.charge(slot, round.work - before, true);
+    scheduler.charge(slot, context.work - before, true);
     if may_serve && conn.budget.keeps_queue_position() {
         scheduler.put_back(slot);
     }
 }
 
 /// Serves a connection's buffered input, followed by the newly `received` bytes.
-fn serve_input(round: &mut Round<'_>, slot: usize, conn: &mut Connection, received: &[u8]) {
+fn serve_input(
+    context: &mut ServeContext<'_>,
+    slot: usize,
+    conn: &mut Connection,
+    received: &[u8],
+) {
     if !conn.input.is_empty() {
         let mut input = std::mem::take(&mut conn.input);
         input.extend_from_slice(received);
-        let served = round.serve(slot_of(slot), conn, &input);
+        let served = context.serve(slot_of(slot), conn, &input);
         if !conn.is_closing() && served < input.len() {
             input.drain(..served);
             if served > limits::READ_STEP_BYTES {
@@ -281,15 +286,15 @@ fn serve_input(round: &mut Round<'_>, slot: usize, conn: &mut Connection, receiv
             conn.input = input;
         }
     } else if !received.is_empty() {
-        let served = round.serve(slot_of(slot), conn, received);
+        let served = context.serve(slot_of(slot), conn, received);
         if !conn.is_closing() {
             let rest = received.get(served..).unwrap_or_default();
             conn.input.extend_from_slice(rest);
         }
     }
     if conn.awaits_transaction {
-        round.answer_held_pings(slot_of(slot), conn);
+        context.answer_held_pings(slot_of(slot), conn);
     }
-    let since = conn.budget.deferred_at.unwrap_or(round.now);
+    let since = conn.budget.deferred_at.unwrap_or(context.now);
     conn.budget.deferred_at = conn.budget.is_exhausted.then_some(since);
 }
