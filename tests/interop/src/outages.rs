@@ -20,13 +20,13 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use roo_testkit::apache;
 use roo_testkit::servers::Kind;
 
-use crate::scenario::{Servers, in_work_dir_or_keep, run_jobs};
+use crate::scenario::{Servers, in_work_dir_or_keep, run_jobs, step};
 use scenarios::Scenario;
 use table::{Record, Results};
 use trial::Trial;
@@ -41,6 +41,10 @@ pub(crate) struct OutagesArgs {
     /// Servers to measure; RooKeeper alone is compared with Apache ZooKeeper's results in the book
     #[arg(long, value_enum, default_value_t = Servers::Both)]
     server: Servers,
+    /// Check quickly, with RooKeeper alone, what happens but not how fast. Any build and a busy
+    /// machine will do. Without names, it runs a selection of scenarios
+    #[arg(long, conflicts_with_all = ["update", "random", "hostile", "steady"])]
+    sample: bool,
     /// Number of ensembles to run at the same time
     #[arg(long, default_value_t = 1)]
     jobs: usize,
@@ -83,13 +87,18 @@ impl OutagesArgs {
         }
         let names = &self.scenarios;
         let is_chosen = |it: &Scenario| names.is_empty() || names.contains(&it.name.to_owned());
-        scenarios::all().copied().filter(is_chosen).collect()
+        let chosen = scenarios::all().copied().filter(is_chosen);
+        match (self.sample, names.is_empty()) {
+            (false, _) => chosen.collect(),
+            (true, false) => chosen.map(Scenario::for_sample).collect(),
+            (true, true) => scenarios::sample().map(Scenario::for_sample).collect(),
+        }
     }
 }
 
 /// Runs the suite.
 pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
-    if args.steady.is_none() && args.server != Servers::Roo {
+    if args.steady.is_none() && !args.sample && args.server != Servers::Roo {
         // Nothing can be downloaded in the namespace.
         apache::class_path_of(apache::NEWEST)?;
     }
@@ -102,7 +111,11 @@ pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
 
 fn run_scenarios(args: &OutagesArgs, dir: &Path) -> Result<()> {
     let preload = slowdown::compile_disk_libraries(dir)?;
-    let run = |it: &Scenario| run_scenario(args, it, &dir.join(it.id()), &preload).context(it.id());
+    let run = |it: &Scenario| {
+        step(&it.id(), || {
+            run_scenario(args, it, &dir.join(it.id()), &preload)
+        })
+    };
     let (precise, others): (Vec<_>, _) = args.chosen().into_iter().partition(|it| it.is_precise);
     println!("{}", table::HEAD);
     let results = [
@@ -118,7 +131,12 @@ fn run_scenarios(args: &OutagesArgs, dir: &Path) -> Result<()> {
 fn run_scenario(args: &OutagesArgs, scenario: &Scenario, dir: &Path, preload: &str) -> Result<()> {
     let mut results = Results::load()?;
     let mut completion = Ok(());
-    for &kind in args.server.kinds() {
+    let servers = if args.sample {
+        Servers::Roo
+    } else {
+        args.server
+    };
+    for &kind in servers.kinds() {
         if kind != Kind::Roo && !scenario.is_in_apache {
             continue;
         }
@@ -138,7 +156,7 @@ fn run_scenario(args: &OutagesArgs, scenario: &Scenario, dir: &Path, preload: &s
     print!("{}", results.rows(scenario));
     completion?;
     let verdict = results.verdict(scenario);
-    let has_failed = args.server != Servers::Apache && matches!(verdict, Verdict::Failed(_));
+    let has_failed = servers != Servers::Apache && matches!(verdict, Verdict::Failed(_));
     ensure!(!has_failed, "{verdict}");
     if !args.keep && dir.exists() {
         fs::remove_dir_all(dir)?;

@@ -45,11 +45,12 @@ impl IsolatedCluster {
             .servers(kind, hosts.into())
             .hosts((1..=hosts).map(|id| network.address(id)).collect())
             .profile(Profile::Production)
+            .settings(lines)
             .prepare()?;
         for member in &mut servers.members {
             member.list.truncate(size.into());
             member.create_data_dir()?;
-            member.configure(lines)?;
+            member.configure(&[])?;
         }
         Ok(Self {
             servers,

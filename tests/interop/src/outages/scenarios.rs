@@ -38,6 +38,9 @@ pub(super) const GROUPS: [(&str, &[Scenario]); 8] = [
     ),
 ];
 
+/// The scenarios of `--sample`. Long ones come first, so that none is left running by itself.
+const SAMPLE: &[&str] = &["sigstop", "cut-off", "kill"];
+
 /// Something that happens to an ensemble, in the same way with both kinds of server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
@@ -67,6 +70,8 @@ pub(super) struct Scenario {
     pub(super) is_in_apache: bool,
     /// Whether RooKeeper is known to fall short. The book says so, and the run doesn't fail.
     pub(super) is_open: bool,
+    /// Whether it runs as part of `--sample`, where a slow machine must not change the verdict.
+    pub(super) is_sample: bool,
 }
 
 impl Scenario {
@@ -85,6 +90,7 @@ impl Scenario {
         is_precise: false,
         is_in_apache: true,
         is_open: false,
+        is_sample: false,
     };
 
     /// The defaults if nothing is broken, so that clients must notice nothing but a delay.
@@ -102,6 +108,18 @@ impl Scenario {
         servers: 1,
         ..Self::DEFAULT
     };
+
+    /// The same scenario for RooKeeper alone on a busy machine.
+    pub(super) const fn for_sample(self) -> Self {
+        Self {
+            session_ms: 30_000,
+            length: Duration::ZERO,
+            is_precise: false,
+            is_in_apache: false,
+            is_sample: true,
+            ..self
+        }
+    }
 
     /// The name, with the seed if there is one.
     pub(super) fn id(&self) -> String {
@@ -127,4 +145,19 @@ pub(super) enum Goal {
 
 pub(super) fn all() -> impl Iterator<Item = &'static Scenario> {
     GROUPS.into_iter().flat_map(|(_, scenarios)| scenarios)
+}
+
+pub(super) fn sample() -> impl Iterator<Item = Scenario> {
+    let find = |name: &&str| all().find(|it| it.name == *name).copied();
+    SAMPLE.iter().filter_map(find)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_name_in_the_sample_is_a_scenario() {
+        assert_eq!(Vec::from_iter(sample().map(|it| it.name)), SAMPLE);
+    }
 }

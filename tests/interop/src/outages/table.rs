@@ -62,7 +62,8 @@ impl Results {
     }
 
     fn outcome(&self, scenario: &Scenario, kind: Kind) -> Option<&Outcome> {
-        Some(&self.0.get(&key(scenario, kind))?.outcome)
+        let record = self.0.get(&key(scenario, kind))?;
+        (kind == Kind::Roo || scenario.is_in_apache).then_some(&record.outcome)
     }
 
     pub(super) fn verdict(&self, scenario: &Scenario) -> Verdict {

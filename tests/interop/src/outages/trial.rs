@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use roo_testkit::servers::{Kind, pause, roo_binary, status_of};
 use roo_testkit::session::Session;
-use roo_testkit::wait::wait_until;
+use roo_testkit::wait::{WAIT_TIMEOUT, wait_until};
 use roo_testkit::wire::{self, op};
 
 use super::cluster::IsolatedCluster;
@@ -39,6 +39,9 @@ const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// A pause of this length counts as endless. It's twice `initLimit`.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(40);
 
+/// Keeps a busy machine from causing elections in the sample.
+const PATIENT_HEARTBEATS: &str = "peer.heartbeatTimeoutMs=5000";
+
 /// The requests that [`pipeline`] has in progress.
 const WINDOW: usize = 100;
 
@@ -66,7 +69,9 @@ impl Trial {
         preload: &str,
     ) -> Result<Outcome> {
         let (size, spares) = (scenario.servers, scenario.spares);
-        let mut cluster = IsolatedCluster::prepare(kind, size, spares, dir, scenario.settings)?;
+        let mut lines = scenario.settings.to_vec();
+        lines.extend(scenario.is_sample.then_some(PATIENT_HEARTBEATS));
+        let mut cluster = IsolatedCluster::prepare(kind, size, spares, dir, &lines)?;
         cluster.has_default_jvm = scenario.is_precise;
         for id in cluster.ids() {
             let variables = disk_environment(cluster.member(id), preload);
@@ -139,6 +144,16 @@ impl Trial {
         session.close()
     }
 
+    /// How long to wait for something that must happen within `limit`. The sample only requires
+    /// that it happens.
+    pub(super) const fn timeout(&self, limit: Duration) -> Duration {
+        if self.scenario.is_sample {
+            WAIT_TIMEOUT
+        } else {
+            limit
+        }
+    }
+
     pub(super) fn is_ours(&self) -> bool {
         self.cluster.member(1).is_ours()
     }
@@ -208,7 +223,7 @@ impl Trial {
             let now = Instant::now();
             let (longest, end) = self.load.observations().longest_pause(began, now);
             let is_over = now - end >= AFTERMATH || (end < now && longest < LONG_PAUSE);
-            if is_over || longest >= MAX_PAUSE {
+            if is_over || longest >= self.timeout(MAX_PAUSE) {
                 return (longest, end < now);
             }
             pause(Duration::from_millis(200));

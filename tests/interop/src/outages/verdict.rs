@@ -91,6 +91,8 @@ fn missed_goals(scenario: &Scenario, ours: &Outcome) -> Vec<String> {
     );
     let seen = ours.clients.unwrap_or_default();
     missed.extend(scenario.goals.iter().filter_map(|goal| match *goal {
+        // A slow client may send a write just as its server closes the connection.
+        Goal::PauseMs(_) | Goal::NoErrors if scenario.is_sample => None,
         Goal::PauseMs(ms) => (seen.pause_ms > ms).then(|| format!("a pause of over {ms} ms")),
         Goal::Elections(count) => {
             (seen.elections != count).then(|| format!("elections should be {count}"))
@@ -171,6 +173,17 @@ mod tests {
             assert_eq!(compare(&outcome(9000, 12, 1), &bad), Verdict::Passed);
             assert_eq!(compare(&bad, &bad), failed(reason));
         }
+    }
+
+    #[test]
+    fn the_sample_judges_sessions_but_not_pauses() {
+        let scenario = Scenario {
+            goals: &[Goal::PauseMs(1000), Goal::NoExpiry],
+            ..PLAIN.for_sample()
+        };
+        let judge = |ours| Verdict::of(&scenario, Some(&ours), None);
+        assert_eq!(judge(outcome(9000, 0, 0)), Verdict::Passed);
+        assert_eq!(judge(outcome(0, 0, 1)), failed("sessions expire"));
     }
 
     #[test]

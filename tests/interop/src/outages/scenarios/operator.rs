@@ -112,7 +112,9 @@ pub(super) fn start(trial: &mut Trial, ids: &[u8]) -> Result<()> {
 
 /// Returns the leader, or records that there is none.
 pub(super) fn await_service(trial: &mut Trial, ids: &[u8]) -> Option<u8> {
-    let leader = trial.cluster.leader_within(ids, ELECTION_TIMEOUT);
+    let leader = trial
+        .cluster
+        .leader_within(ids, trial.timeout(ELECTION_TIMEOUT));
     trial.outcome.is_unavailable |= leader.is_none();
     leader
 }
@@ -143,7 +145,7 @@ pub(super) fn list_all(trial: &mut Trial) -> Result<()> {
     ALL.iter().try_for_each(|id| {
         let member = trial.cluster.member_mut(*id);
         member.list.clone_from(&list);
-        member.configure(trial.scenario.settings)
+        member.configure(&[])
     })
 }
 
@@ -158,7 +160,7 @@ pub(super) fn serves_within(trial: &mut Trial, id: u8, limit: Duration) -> bool 
 
 /// Requires that this very server comes to serve all nodes.
 pub(super) fn check_catches_up(trial: &mut Trial, id: u8) -> Result<()> {
-    if serves_within(trial, id, ELECTION_TIMEOUT) {
+    if serves_within(trial, id, trial.timeout(ELECTION_TIMEOUT)) {
         let count = count_nodes(trial, id, PREFIX)?;
         trial.require(
             count == NODES,
@@ -194,7 +196,7 @@ pub(super) fn run_roo(
         format!("127.0.0.1:{}", trial.address(id).port()),
     );
     let log = data_dir(trial, id).with_extension("command");
-    let (status, output) = run_logged(&mut roo, &log, MAX_PAUSE)?;
+    let (status, output) = run_logged(&mut roo, &log, trial.timeout(MAX_PAUSE))?;
     trial.require(
         status.is_some_and(|it| it.success()),
         format!("`roo {command}` fails"),

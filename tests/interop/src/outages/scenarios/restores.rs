@@ -262,7 +262,7 @@ fn restore_with_old_list(trial: &mut Trial, backup: Backup) -> Result<()> {
     go_back(trial, backup)?;
     let member = trial.cluster.member_mut(1);
     member.list = list;
-    member.configure(trial.scenario.settings)?;
+    member.configure(&[])?;
     // The others dial it less often by then.
     pause(SETTLING_TIME);
     start(trial, &[1])?;
