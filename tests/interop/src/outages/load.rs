@@ -178,7 +178,7 @@ impl Load {
 
     /// Stops the clients. Each application writes once more, which checks its session and its
     /// counter.
-    pub(super) fn finish(mut self) -> Result<Observations> {
+    pub(super) fn finish(&mut self) -> Result<Observations> {
         self.shared.is_over.store(true, Ordering::SeqCst);
         for thread in self.threads.drain(..) {
             let ended = thread.join();

@@ -4,7 +4,9 @@
 //! that looks like its trigger.
 
 mod automation;
+mod checks;
 mod clients;
+mod copies;
 mod directories;
 mod failures;
 mod incidents;
@@ -24,9 +26,10 @@ pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 8] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 9] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
+    ("Copies beside production", copies::SCENARIOS),
     ("Data directories", directories::SCENARIOS),
     ("Restores", restores::SCENARIOS),
     ("New and lost servers", members::SCENARIOS),
@@ -39,7 +42,43 @@ pub(super) const GROUPS: [(&str, &[Scenario]); 8] = [
 ];
 
 /// The scenarios of `--sample`. Long ones come first, so that none is left running by itself.
-const SAMPLE: &[&str] = &["sigstop", "cut-off", "kill"];
+const SAMPLE: &[&str] = &[
+    "replace-host-same-id",
+    "replace-host",
+    "mirror",
+    "mirror-standalone",
+    "mirror-standalone-files",
+    "majority-lost",
+    "majority-lost-reconfig",
+    "last-of-three",
+    "last-of-three-reconfig",
+    "copies-any-size",
+    "copies-reconfig",
+    "copies",
+    "copies-same-ids",
+    "copies-volume",
+    "copy-standalone",
+    "duplicate",
+    "before-growth",
+    "before-growth-volume",
+    "before-add",
+    "before-add-reconfig",
+    "before-add-single",
+    "restore-one",
+    "sigstop",
+    "cut-off",
+    "frozen-target",
+    "sigterm",
+    "kill",
+    "first-start",
+    "one-moves",
+    "two-move",
+    "new-log-disk",
+    "flipped-bits",
+    "cron",
+    "cron-standalone",
+    "probes",
+];
 
 /// Something that happens to an ensemble, in the same way with both kinds of server.
 #[derive(Clone, Copy, Debug)]
@@ -106,6 +145,12 @@ impl Scenario {
     /// The defaults for a standalone server.
     const STANDALONE: Self = Self {
         servers: 1,
+        ..Self::DEFAULT
+    };
+
+    /// The defaults for a scenario that only RooKeeper runs.
+    const OURS: Self = Self {
+        is_in_apache: false,
         ..Self::DEFAULT
     };
 

@@ -89,10 +89,8 @@ impl Trial {
             delay: None,
         };
         (scenario.script)(&mut trial)?;
-        match trial.start {
-            Some((began, epoch)) => trial.finish(began, epoch),
-            None => Ok(trial.outcome),
-        }
+        trial.end()?;
+        Ok(trial.outcome)
     }
 
     /// Warms the servers up, starts the clients, and begins to measure. Returns the leader.
@@ -230,7 +228,12 @@ impl Trial {
         }
     }
 
-    fn finish(mut self, began: Instant, epoch: i64) -> Result<Outcome> {
+    /// Ends the measurement, if there is one: watches the clients, repairs the faults, and stops
+    /// the clients. A script only calls this to go on with checks that would disturb them.
+    pub(super) fn end(&mut self) -> Result<()> {
+        let Some((began, epoch)) = self.start.take() else {
+            return Ok(());
+        };
         let (longest, has_resumed) = self.watch(began);
         let all_run = self.cluster.servers.check().is_ok();
         self.require(all_run, "a server exits");
@@ -251,7 +254,7 @@ impl Trial {
         });
         self.outcome.lost_writes += seen.lost_writes;
         self.outcome.is_unavailable |= !has_resumed || seen.is_unavailable;
-        Ok(self.outcome)
+        Ok(())
     }
 }
 

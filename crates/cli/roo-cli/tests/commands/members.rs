@@ -11,16 +11,15 @@ use roo_testkit::session::{Change, Session};
 use roo_testkit::wait::{Wait, await_true, await_value};
 
 use crate::support::process::{kind, roo};
-use crate::support::{Background, Output, args};
+use crate::support::{Output, args};
 
 const DYNAMIC: &str = "reconfigEnabled=true";
 const SUPERUSER: &str =
     "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
-const STATIC: &str = "reconfigEnabled=false";
 
-/// Prepares five servers. The functions below take their indexes, which are one less than their ids.
+/// Prepares four servers. The functions below take their indexes, which are one less than their ids.
 fn prepare(dir: &Path, lines: &[&str]) -> Cluster {
-    let builder = Cluster::builder(&dir.join("servers")).servers(kind(), 5);
+    let builder = Cluster::builder(&dir.join("servers")).servers(kind(), 4);
     builder
         .settings(&["standaloneEnabled=false", SUPERUSER])
         .settings(lines)
@@ -87,60 +86,6 @@ fn await_members(cluster: &Cluster, expected: &[usize]) {
 }
 
 #[test]
-fn servers_restored_from_before_a_growth_wait_and_catch_up() {
-    let cases = [
-        (STATIC, 1, true),
-        (STATIC, 1, false),
-        (STATIC, 3, false),
-        (DYNAMIC, 1, true),
-        (DYNAMIC, 3, false),
-    ];
-    for (mode, size, is_copy) in cases {
-        let dir = tempfile::tempdir().unwrap();
-        let mut cluster = prepare(dir.path(), &[mode]);
-        let all = Vec::from_iter(0..size + 2);
-        let (first, (restored, others)) = (&all[..size], all.split_at(size / 2 + 1));
-        start(&mut cluster, first);
-        write(&cluster[0], "/early");
-        await_members(&cluster, first);
-        cluster.kill_all().unwrap();
-        // The backups keep their inodes, like snapshots of volumes.
-        let backup = |at: &usize| dir.path().join(at.to_string());
-        for at in restored {
-            fs::rename(cluster[*at].data_dir(), backup(at)).unwrap();
-            copy_dir(&backup(at), cluster[*at].data_dir()).unwrap();
-        }
-        start(&mut cluster, first);
-        for at in size..all.len() {
-            launch(&mut cluster, &[at], &all);
-            run(&cluster[0], &format!("member add {}", line(&cluster[at]))).assert_code(0);
-        }
-        write(&cluster[0], "/late");
-        await_members(&cluster, &all);
-        cluster.kill_all().unwrap();
-        for at in restored {
-            let data = cluster[*at].data_dir();
-            fs::remove_dir_all(data).unwrap();
-            if is_copy {
-                copy_dir(&backup(at), data).unwrap();
-            } else {
-                fs::rename(backup(at), data).unwrap();
-            }
-        }
-
-        launch(&mut cluster, restored, &all);
-        await_true("the restored server says why it waits", || {
-            assert_eq!(cluster.find("leader"), None, "{mode}, {size}");
-            cluster[0].output().contains("zoo.cfg lists other voters")
-        });
-        launch(&mut cluster, others, &all);
-        for member in cluster.running() {
-            read(member, "/late");
-        }
-    }
-}
-
-#[test]
 fn a_server_restored_from_when_it_was_standalone_catches_up() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Cluster::builder(&dir.path().join("servers"));
@@ -161,17 +106,6 @@ fn a_server_restored_from_when_it_was_standalone_catches_up() {
 }
 
 #[test]
-fn a_single_voter_still_grows_by_an_edit_of_its_list() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = prepare(dir.path(), &[]);
-    start(&mut cluster, &[0]);
-    write(&cluster[0], "/data");
-    start(&mut cluster, &[0, 1, 2]);
-    await_members(&cluster, &[0, 1, 2]);
-    read(&cluster[2], "/data");
-}
-
-#[test]
 fn a_list_from_before_a_reconfig_does_not_make_a_server_wait() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = prepare(dir.path(), &[DYNAMIC, "skipACL=yes"]);
@@ -183,57 +117,6 @@ fn a_list_from_before_a_reconfig_does_not_make_a_server_wait() {
     cluster.kill_all().unwrap();
     launch(&mut cluster, &[0], &[0, 1, 2]);
     read(&cluster[0], "/data");
-}
-
-#[test]
-fn old_lists_never_undo_a_replacement_but_an_edit_still_works() {
-    for id in [3, 4] {
-        let dir = tempfile::tempdir().unwrap();
-        let mut cluster = prepare(dir.path(), &[]);
-        start(&mut cluster, &[0, 1, 2]);
-        cluster[2].stop().unwrap();
-        cluster.settle(Wait::DEFAULT).unwrap();
-        let mut session = Session::open_soon(cluster[0].address()).unwrap();
-        cluster[3].id = id;
-        let replace = format!("member replace 3 {}", line(&cluster[3]));
-        let waiting = Background::start(command(&cluster[0], &replace));
-        waiting.await_err("waiting for the new server");
-        session.create("/during", b"").unwrap();
-        launch(&mut cluster, &[3], &[0, 1, 3]);
-        waiting.ended().assert_code(0);
-        session.create("/after", b"").unwrap();
-        await_members(&cluster, &[0, 1, 3]);
-        run(&cluster[0], &replace).assert_code(0);
-        let status = run(&cluster[0], "status");
-        status.assert_out("servers 1 and 2 started with a server list that is now out of date");
-        assert!(id == 3 || !status.out.contains("server 3"), "{status:?}");
-        run(&cluster[0], "doctor").assert_out(&line(&cluster[3]));
-
-        for at in [0, 1] {
-            cluster[at].stop().unwrap();
-            cluster[at].wipe().unwrap();
-            cluster[at].restart().unwrap();
-            read(&cluster[at], "/after");
-        }
-        // These two are no quorum of the old list.
-        cluster.kill_all().unwrap();
-        for at in [0, 3] {
-            cluster[at].restart().unwrap();
-        }
-        await_members(&cluster, &[0, 1, 3]);
-        cluster[1].restart().unwrap();
-        await_members(&cluster, &[0, 1, 3]);
-        if id == 3 {
-            cluster[3].stop().unwrap();
-            cluster[2].restart().unwrap();
-            await_true("the old host stops", || {
-                cluster[2].output().contains("this server was replaced")
-            });
-            cluster[2].kill().unwrap();
-        }
-        launch(&mut cluster, &[0, 1, 3, 4], &[0, 1, 3, 4]);
-        await_members(&cluster, &[0, 1, 3, 4]);
-    }
 }
 
 #[test]

@@ -23,37 +23,31 @@ use crate::support::{Output, command, contents};
 const ACCEPT: &[&str] = &["--accept-data-loss"];
 const WRITES: usize = 20;
 
-/// The configurations of servers with the numbers 1 to `N`.
-struct Servers<const N: usize> {
+/// The configurations of servers with the numbers 1 to 3.
+struct ThreeServers {
     dir: TempDir,
     ports: Vec<u16>,
 }
 
-type ThreeServers = Servers<3>;
-
-impl<const N: usize> Servers<N> {
+impl ThreeServers {
     fn new() -> Self {
-        Self::with("")
-    }
-
-    fn with(lines: &str) -> Self {
-        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(2 * N).unwrap());
+        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(6).unwrap());
         let this = Self { dir, ports };
         let line = |id: usize| {
             format!(
                 "server.{id}=127.0.0.1:{};{}\n",
-                this.ports[N + id - 1],
+                this.ports[id + 2],
                 this.address(id)
             )
         };
-        let list: String = (1..=N).map(line).collect();
-        for id in 1..=N {
+        let list: String = (1..=3).map(line).collect();
+        for id in 1..=3 {
             let data = this.home(id).join("data");
             fs::create_dir_all(&data).unwrap();
             fs::write(data.join("myid"), id.to_string()).unwrap();
             let text = format!(
                 "dataDir={}\ntickTime=1000\ninitLimit=60\nsyncLimit=30\npreAllocSize=64\n\
-                 4lw.commands.whitelist=*\n{lines}{list}",
+                 4lw.commands.whitelist=*\n{list}",
                 data.display()
             );
             fs::write(this.home(id).join("zoo.cfg"), text).unwrap();
@@ -73,14 +67,14 @@ impl<const N: usize> Servers<N> {
         Server::of(&self.home(id))
     }
 
-    fn start_all(&self) -> [Server; N] {
+    fn start_all(&self) -> [Server; 3] {
         let servers = std::array::from_fn(|index| self.start(index + 1));
-        self.await_status(&format!("{N} of {N} voters are in sync"));
+        self.await_status("3 of 3 voters are in sync");
         servers
     }
 
     fn roo(&self, words: &[&str]) -> Output {
-        let hosts = Vec::from_iter((1..=N).map(|id| self.address(id).to_string())).join(",");
+        let hosts = Vec::from_iter((1..=3).map(|id| self.address(id).to_string())).join(",");
         Output::of(&mut command(&hosts, self.dir.path(), words))
     }
 
@@ -213,45 +207,6 @@ fn operators_see_a_repair_from_its_beginning_to_its_end() {
     );
     let metrics = ["roo_recovering", "roo_damage_findings", "roo_disk_failing"];
     assert_eq!(metrics.map(|name| three.metric(2, name)), ["0", "1", "0"]);
-}
-
-#[test]
-fn nothing_is_lost_if_all_servers_have_different_damage() {
-    const NODES: usize = 40;
-    let three = ThreeServers::new();
-    let servers = three.start_all();
-    let mut client = Session::open_soon(three.address(1)).unwrap();
-    let create = |number| client.create(&format!("/{number}"), &[7; 2000]).unwrap();
-    let last = (0..NODES).map(create).max().unwrap();
-    for id in 1..=3 {
-        await_true("the server has logged everything", || {
-            let state = StoredState::read(&OsDisk, &three.home(id).join("data/version-2"));
-            state.is_ok_and(|state| state.unwrap().durable_mark.0 >= last)
-        });
-    }
-    drop(servers);
-    for id in 1..=3 {
-        let newest = |kind| {
-            files_by_zxid(&three.home(id).join("data"), kind)
-                .unwrap()
-                .pop()
-                .unwrap()
-        };
-        Damage::FlippedBit(5000 * id).apply(&newest("log")).unwrap();
-        Damage::ZeroedBlock(70_000 - 13_000 * id)
-            .apply(&newest("log"))
-            .unwrap();
-        if id == 3 {
-            Damage::FlippedBit(40).apply(&newest("snapshot")).unwrap();
-        }
-    }
-
-    let _servers = three.start_all();
-    for id in 1..=3 {
-        assert_eq!(count(three.address(id)), NODES);
-        assert_eq!(three.metric(id, "roo_lost_commits"), "0");
-        assert_eq!(three.metric(id, "roo_digest_mismatch"), "0");
-    }
 }
 
 #[test]

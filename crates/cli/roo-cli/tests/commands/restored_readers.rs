@@ -1,6 +1,5 @@
-//! Feeds, mirrors and caches that follow while the servers go back to copies of their files.
+//! Feeds and caches that follow while the servers go back to copies of their files.
 
-use std::fs;
 use std::path::Path;
 
 use roo_client::feed::Feed;
@@ -9,12 +8,12 @@ use roo_client::{Client, ErrorKind, Options};
 use roo_testkit::cluster::Cluster;
 use roo_testkit::disk::copy_dir;
 use roo_testkit::session::Session;
-use roo_testkit::wait::{LONG_TIMEOUT, WAIT_TIMEOUT, await_true};
+use roo_testkit::wait::{LONG_TIMEOUT, WAIT_TIMEOUT};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::support::process::cluster;
-use crate::support::{Background, Output, args, command};
+use crate::support::{Output, args, command};
 
 /// Servers with the node `/conf/app`.
 fn servers(dir: &Path, size: usize, lines: &[&str]) -> Cluster {
@@ -66,45 +65,6 @@ fn watch_from_now(cluster: &Cluster, dir: &Path) -> String {
     let listing = run(cluster, dir, "watch --list --count 0 /conf");
     let position = listing.out.split_whitespace().last().unwrap();
     format!("watch --since {position} --count 1 --value /conf")
-}
-
-/// Restores after `undone` more writes, and then makes `later` ones.
-fn check_mirror_and_feed(size: usize, undone: usize, later: usize) {
-    let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path();
-    let mut cluster = servers(dir, size, &["maxSessionTimeout=10000"]);
-    let hosts = cluster[0].address().to_string();
-    let pull = args("mirror pull /conf copy --follow");
-    let _mirror = Background::start(command(&hosts, dir, &pull));
-    let await_file = |text: &str| {
-        let read = || fs::read_to_string(dir.join("copy/app"));
-        await_true(text, || read().is_ok_and(|it| it == text));
-    };
-    await_file("good");
-    back_up_and_break(&cluster);
-    write_elsewhere(&cluster, undone);
-    session(&cluster).set("/conf/app", b"worse").unwrap();
-    await_file("worse");
-    let watch = watch_from_now(&cluster, dir);
-    restore(&mut cluster);
-    write_elsewhere(&cluster, later);
-    await_file("good");
-    run(&cluster, dir, &watch).refused(1, "is no longer available");
-}
-
-#[test]
-fn readers_notice_a_restored_ensemble() {
-    check_mirror_and_feed(3, 0, 0);
-}
-
-#[test]
-fn readers_notice_a_restored_server_whose_zxids_repeat() {
-    check_mirror_and_feed(1, 0, 50);
-}
-
-#[test]
-fn readers_notice_a_restored_server_that_stays_behind_them() {
-    check_mirror_and_feed(1, 50, 0);
 }
 
 #[test]

@@ -10,7 +10,6 @@ mod duplicates;
 mod encryption;
 mod epochs;
 mod failing_disk;
-mod four_letter_words;
 mod log;
 mod log_gaps;
 mod long_names;

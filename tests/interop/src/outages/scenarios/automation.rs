@@ -11,7 +11,7 @@ use roo_testkit::wait::Wait;
 use roo_testkit::wire::{self, Encoder, op};
 
 use super::Scenario;
-use super::operator::stop;
+use super::operator::{ALL_WORDS, stop};
 use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -20,7 +20,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "readiness probes use `mntr` and a service's name, with and without a quorum",
         script: probes,
         settings: &[
-            "4lw.commands.whitelist=*",
+            ALL_WORDS,
             "admin.enableServer=true",
             "admin.serverAddress=0.0.0.0",
         ],
@@ -57,9 +57,30 @@ fn probes(trial: &mut Trial) -> Result<()> {
         "a probe fails with a quorum",
     );
     stop(trial, &[2, 3])?;
-    Wait::at_most(MAX_PAUSE).until("the probes fail", || {
+    Wait::at_most(trial.timeout(MAX_PAUSE)).until("the probes fail", || {
         Ok(!(has_state() || has_http && succeeds("monitor")?))
-    })
+    })?;
+    if trial.is_ours() {
+        check_words_without_leader(trial)?;
+    }
+    Ok(())
+}
+
+/// Scripts check these words to see whether a server serves.
+fn check_words_without_leader(trial: &mut Trial) -> Result<()> {
+    const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
+    for word in ["srvr", "mntr", "stat", "conf", "dirs"] {
+        let response = four_letter_word(trial.address(1), word)?;
+        let fits = response
+            .strip_prefix(NOT_SERVING)
+            .is_some_and(|rest| match word {
+                "srvr" => rest.starts_with("Server version: 3.10.0-rookeeper-"),
+                "mntr" => rest.lines().all(|it| it.starts_with("zk_roo_")),
+                _ => rest.is_empty(),
+            });
+        trial.require(fits, format!("`{word}` says {response:?}"));
+    }
+    Ok(())
 }
 
 fn missed_events(trial: &mut Trial) -> Result<()> {

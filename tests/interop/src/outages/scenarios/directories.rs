@@ -1,4 +1,4 @@
-//! An operator copies, moves, purges or loses data directories.
+//! An operator moves, purges or loses data directories.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,58 +6,20 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use roo_testkit::cluster::Role;
 use roo_testkit::disk::{Damage, files_by_zxid, used_length};
 use roo_testkit::servers::{output_of, pause};
 
 use super::Scenario;
+use super::checks::{check_is_zero, check_log, check_members, require_soon};
 use super::operator::{
-    ALL, ELECTION_TIMEOUT, NODES, PREFIX, REFUSAL_TIME, SETTLING_TIME, SPARE, await_service,
-    check_catches_up, check_nodes, copy, count_in_files, count_nodes, create_nodes, data_dir,
-    kill_all, recover_if_waiting, restart_and_check, serves_within, start, stop, wipe_all,
-    write_and_kill, write_nodes,
+    ALL, ALL_WORDS, ELECTION_TIMEOUT, NODES, PREFIX, REFUSAL_TIME, SETTLING_TIME, await_service,
+    check_catches_up, check_nodes, check_serves, copy, count_in_files, count_nodes, create_nodes,
+    data_dir, kill_all, recover, recover_if_waiting, restart_and_check, serves_within, start, stop,
+    wipe_all, write_and_kill, write_nodes,
 };
 use crate::outages::trial::Trial;
 
-/// Starting three more servers on the same machine delays the others.
-const COPIES: Scenario = Scenario {
-    spares: 3,
-    noise_ms: 1000,
-    ..Scenario::HARMLESS
-};
-
 pub(super) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "copies",
-        description: "copies of production's directories start as a test ensemble, with new ids",
-        script: |trial| start_copies(trial, &[4, 5, 6]),
-        ..COPIES
-    },
-    Scenario {
-        name: "copies-same-ids",
-        description: "the same with three of five servers, which keep their ids",
-        script: |trial| start_copies(trial, &[1, 2, 3]),
-        servers: 5,
-        ..COPIES
-    },
-    Scenario {
-        name: "copies-volume",
-        description: "the same with volume snapshots of three servers",
-        script: start_volume_clones,
-        ..COPIES
-    },
-    Scenario {
-        name: "copy-standalone",
-        description: "a copy of one directory starts as a standalone server",
-        script: |trial| start_copies(trial, &[1]),
-        ..COPIES
-    },
-    Scenario {
-        name: "duplicate",
-        description: "a copy of a follower starts on another host, with production's own list",
-        script: duplicate,
-        ..COPIES
-    },
     Scenario {
         name: "lost-logs",
         description: "two servers lose their logs, and the third its last record",
@@ -67,12 +29,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "new-log-disk",
         description: "all servers restart, one of them with a new disk for its `dataLogDir`",
-        script: |trial| {
-            write_to_log_disks(trial)?;
-            fs::remove_dir_all(log_disk(trial, 3))?;
-            restart_and_check(trial, ALL)?;
-            check_catches_up(trial, 3)
-        },
+        script: new_log_disk,
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -117,20 +74,20 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "one-moves",
         description: "a directory moves to a new disk while another server is down",
-        script: |trial| {
-            write_nodes(trial)?;
-            stop(trial, ALL)?;
-            replace_by_copy(&data_dir(trial, 1))?;
-            start(trial, &[1, 2])?;
-            recover_if_waiting(trial, &[1, 2])?;
-            check_nodes(trial, &[1, 2])
-        },
+        script: |trial| move_without_third(trial, &[1]),
         ..Scenario::DEFAULT
+    },
+    Scenario {
+        name: "two-move",
+        description: "the same with both directories",
+        script: |trial| move_without_third(trial, &[1, 2]),
+        ..Scenario::OURS
     },
     Scenario {
         name: "flipped-bits",
         description: "each server has a flipped bit, in a different record",
         script: flipped_bits,
+        settings: &[ALL_WORDS],
         ..Scenario::DEFAULT
     },
     Scenario {
@@ -153,110 +110,20 @@ fn replace_by_copy(dir: &Path) -> Result<()> {
     copy(&old, dir)
 }
 
-/// Starts copies of the first servers with these ids.
-fn start_copies(trial: &mut Trial, ids: &[u8]) -> Result<()> {
+fn move_without_third(trial: &mut Trial, moved: &[u8]) -> Result<()> {
     write_nodes(trial)?;
-    for source in ALL {
-        copy(
-            &data_dir(trial, *source),
-            &data_dir(trial, trial.scenario.servers + source),
-        )?;
-    }
-    start_test_ensemble(trial, ids)
-}
-
-/// The clones must have the original inodes, so it's production that continues on copies.
-fn start_volume_clones(trial: &mut Trial) -> Result<()> {
-    write_and_kill(trial)?;
-    for id in ALL {
-        let (original, clone) = (
-            data_dir(trial, *id),
-            data_dir(trial, trial.scenario.servers + id),
-        );
-        fs::remove_dir_all(&clone)?;
-        fs::rename(&original, &clone)?;
-        copy(&clone, &original)?;
-    }
-    trial.cluster.start_all()?;
-    start_test_ensemble(trial, ALL)
-}
-
-/// Starts spare servers with these ids. Their zoo.cfg only names each other.
-fn start_test_ensemble(trial: &mut Trial, ids: &[u8]) -> Result<()> {
-    let production = trial.cluster.ids();
-    let hosts = Vec::from_iter((trial.scenario.servers + 1..).take(ids.len()));
-    let line = |(host, id): (&u8, &u8)| {
-        let line = trial.cluster.member(*host).line(Role::Participant);
-        line.replace(&format!("server.{host}="), &format!("server.{id}="))
-    };
-    let list = Vec::from_iter(hosts.iter().zip(ids).map(line));
-    for (&host, id) in hosts.iter().zip(ids) {
-        fs::write(data_dir(trial, host).join("myid"), id.to_string())?;
-        let member = trial.cluster.member_mut(host);
-        member.list.clone_from(&list);
-        member.configure(&[])?;
-    }
-    // The router counts the packets that it throttles.
-    trial.cluster.network.throttle(&hosts, &production)?;
-    let leader = trial.begin()?;
-    start(trial, &hosts)?;
-    trial.cluster.leader_within(&hosts, ELECTION_TIMEOUT);
-    match hosts
+    stop(trial, ALL)?;
+    moved
         .iter()
-        .copied()
-        .find(|host| trial.cluster.member(*host).mode().is_some())
-    {
-        Some(host) => {
-            create_nodes(trial, host, "test-")?;
-            let count = count_nodes(trial, host, PREFIX)?;
-            trial.note(format!("the copies serve {count} of {NODES} nodes"));
-            trial.require(count == NODES, "the copies lack nodes");
-            pause(SETTLING_TIME);
-        }
-        None => trial.require(false, "the copies don't serve"),
-    }
-    hosts
-        .iter()
-        .try_for_each(|host| trial.cluster.member_mut(*host).kill())?;
-    let packets = production
-        .iter()
-        .map(|id| trial.cluster.network.throttled_packets(*id));
-    let packets = packets.sum::<Result<u64>>()?;
-    trial.require(packets == 0, format!("{packets} packets go to production"));
-    let strays = count_nodes(trial, leader, "test-")?;
-    trial.require(
-        strays == 0,
-        format!("{strays} test writes land in production"),
-    );
-    check_nodes(trial, &production)
-}
-
-fn duplicate(trial: &mut Trial) -> Result<()> {
-    write_nodes(trial)?;
-    let leader = trial.cluster.await_leader()?;
-    copy(
-        &data_dir(trial, trial.cluster.others(leader)[1]),
-        &data_dir(trial, SPARE),
-    )?;
-    // Otherwise, it would fail to listen on the original's address.
-    trial
-        .cluster
-        .member(SPARE)
-        .configure(&["quorumListenOnAllIPs=true"])?;
-    trial.begin()?;
-    start(trial, &[SPARE])?;
-    let serves = serves_within(trial, SPARE, REFUSAL_TIME);
-    trial.require(!serves, "the copy serves clients");
+        .try_for_each(|id| replace_by_copy(&data_dir(trial, *id)))?;
+    start(trial, &[1, 2])?;
+    recover(trial, &[2, 1], &["its directory is a copy"])?;
+    check_nodes(trial, &[1, 2])?;
     if trial.is_ours() {
-        let says_why = trial
-            .cluster
-            .member(SPARE)
-            .output()
-            .contains("refuses this server");
-        trial.require(says_why, "the copy doesn't say why it's refused");
+        check_catches_up(trial, 1)?;
+        check_members(trial, &[1, 2], ALL);
     }
-    trial.cluster.member_mut(SPARE).kill()?;
-    check_nodes(trial, ALL)
+    Ok(())
 }
 
 fn lost_logs(trial: &mut Trial) -> Result<()> {
@@ -288,6 +155,36 @@ fn write_to_log_disks(trial: &mut Trial) -> Result<()> {
     }
     trial.cluster.start_all()?;
     write_and_kill(trial)
+}
+
+/// With RooKeeper, the old disk returns in the end, when its logs are out of date.
+fn new_log_disk(trial: &mut Trial) -> Result<()> {
+    write_to_log_disks(trial)?;
+    let disk = log_disk(trial, 3);
+    let old_logs = files_by_zxid(&disk, "log")?.len();
+    fs::rename(&disk, disk.with_extension("unmounted"))?;
+    restart_and_check(trial, ALL)?;
+    check_catches_up(trial, 3)?;
+    if !trial.is_ours() {
+        return Ok(());
+    }
+    check_log(trial, 3, &["If a disk should be mounted there"]);
+    create_nodes(trial, 3, "new-")?;
+    trial.cluster.member_mut(3).kill()?;
+    fs::remove_dir_all(&disk)?;
+    fs::rename(disk.with_extension("unmounted"), &disk)?;
+    start(trial, &[3])?;
+    check_catches_up(trial, 3)?;
+    check_serves(trial, 3, "new-")?;
+    let mut kept = 0;
+    for entry in fs::read_dir(&disk)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().contains("replaced") {
+            kept += fs::read_dir(entry.path())?.count();
+        }
+    }
+    trial.require(kept == old_logs, "the old logs aren't kept");
+    Ok(())
 }
 
 fn unmounted_logs(trial: &mut Trial) -> Result<()> {
@@ -345,22 +242,39 @@ fn empty_majority(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// Each record is intact on two servers, but no server has all of them.
+/// Each record is intact on some server, but no server has all of them. RooKeeper also loses a
+/// block of each log, and a snapshot.
 fn flipped_bits(trial: &mut Trial) -> Result<()> {
     write_and_kill(trial)?;
-    for (id, node) in [(1, 50), (2, 150), (3, 250)] {
-        let name = format!("{PREFIX}{node:03}");
-        let log = files_by_zxid(&data_dir(trial, id), "log")?
-            .pop()
-            .context("there is no log")?;
-        let offset = fs::read(&log)?
-            .windows(name.len())
-            .position(|it| it == name.as_bytes());
-        Damage::FlippedBit(offset.context("the log lacks the node")?).apply(&log)?;
+    let newest = |id, kind| {
+        let mut files = files_by_zxid(&data_dir(trial, id), kind)?;
+        files.pop().with_context(|| format!("there is no {kind}"))
+    };
+    for (id, flipped, zeroed) in [(1, 50, 210), (2, 150, 70), (3, 250, 140)] {
+        let log = newest(id, "log")?;
+        let content = fs::read(&log)?;
+        let offset = |node: usize| {
+            let name = format!("{PREFIX}{node:03}");
+            let mut windows = content.windows(name.len());
+            let found = windows.position(|it| it == name.as_bytes());
+            found.context("the log lacks the node")
+        };
+        Damage::FlippedBit(offset(flipped)?).apply(&log)?;
+        if trial.is_ours() {
+            Damage::ZeroedBlock(offset(zeroed)?).apply(&log)?;
+        }
     }
-    start(trial, ALL)?;
-    recover_if_waiting(trial, ALL)?;
-    check_nodes(trial, ALL)
+    if !trial.is_ours() {
+        return restart_and_check(trial, ALL);
+    }
+    Damage::FlippedBit(40).apply(&newest(3, "snapshot")?)?;
+    restart_and_check(trial, ALL)?;
+    for id in ALL {
+        check_catches_up(trial, *id)?;
+        check_is_zero(trial, *id, "roo_lost_commits");
+        check_is_zero(trial, *id, "roo_digest_mismatch");
+    }
+    Ok(())
 }
 
 /// Each restart begins a log, but there are too few writes for a regular snapshot.
@@ -373,7 +287,34 @@ fn cron(trial: &mut Trial) -> Result<()> {
         trial.session(leader)?.close()?;
     }
     pause(SETTLING_TIME);
-    ids.iter().try_for_each(|id| purge(trial, *id, 3))?;
+    purge_and_restart(trial)?;
+    if trial.is_ours() {
+        // From now on, the job runs before each restart.
+        let prefixes = ["a-", "b-", "c-"];
+        for prefix in prefixes {
+            create_nodes(trial, 1, prefix)?;
+            purge_and_restart(trial)?;
+        }
+        prefixes
+            .iter()
+            .try_for_each(|it| check_serves(trial, 1, it))?;
+    }
+    Ok(())
+}
+
+fn purge_and_restart(trial: &mut Trial) -> Result<()> {
+    let ids = trial.cluster.ids();
+    for id in &ids {
+        require_soon(trial, "no snapshot makes room for another log", |trial| {
+            let zxids = |kind| -> Result<Vec<u64>> {
+                let files = files_by_zxid(&data_dir(trial, *id), kind)?;
+                let hex = files.iter().filter_map(|it| it.extension()?.to_str());
+                hex.map(|it| Ok(u64::from_str_radix(it, 16)?)).collect()
+            };
+            Ok(zxids("snapshot")?.last() > zxids("log")?.iter().nth_back(2))
+        });
+        purge(trial, *id, 3)?;
+    }
     kill_all(trial)?;
     restart_and_check(trial, &ids)
 }

@@ -1,20 +1,17 @@
 //! A server, a link or a disk really fails.
 
-use std::net::Ipv4Addr;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use roo_testkit::process::run_logged;
 use roo_testkit::random::Random;
-use roo_testkit::servers::{output_of, pause};
+use roo_testkit::servers::pause;
 use roo_testkit::wait::wait_until;
 
 use super::Goal::{Elections, NoErrors, NoExpiry, PauseMs, SurvivorsUnaffected};
 use super::Scenario;
+use super::checks::check_log;
 use super::clients::write_values;
-use super::operator::{ALL, serves_within, wipe_all};
-use crate::leader_changes::transfer_command;
+use super::operator::{ALL, check_refusal, run_roo, serves_within, stop, wipe_all};
 use crate::network::CLIENTS;
 use crate::outages::load::SHORTEST_TIMEOUT_MS;
 use crate::outages::trial::{MAX_PAUSE, Trial};
@@ -53,12 +50,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "`roo leader transfer`",
         script: |trial| {
             let leader = trial.begin()?;
-            output_of(&mut transfer(
-                trial,
-                leader,
-                trial.cluster.others(leader)[0],
-            ))
-            .map(drop)
+            let to = trial.cluster.others(leader)[0].to_string();
+            run_roo(trial, leader, "leader transfer", &[&to]).map(drop)
         },
         goals: &[PauseMs(50), Elections(1), SurvivorsUnaffected, NoExpiry],
         is_in_apache: false,
@@ -67,10 +60,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "sigterm",
         description: "the leader stops cleanly",
-        script: |trial| {
-            let (leader, _) = trial.begin_leader_failure()?;
-            trial.cluster.member_mut(leader).stop()
-        },
+        script: stop_leader,
         goals: &[
             PauseMs(1000),
             Elections(1),
@@ -268,11 +258,19 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// On the leader's host, the command needs no login.
-fn transfer(trial: &Trial, leader: u8, to: u8) -> Command {
-    let port = trial.address(leader).port();
-    let command = transfer_command(&[(Ipv4Addr::LOCALHOST, port).into()], to.into());
-    trial.cluster.network.command_on(leader, &command)
+fn stop_leader(trial: &mut Trial) -> Result<()> {
+    let (leader, _) = trial.begin_leader_failure()?;
+    stop(trial, &[leader])?;
+    trial.end()?;
+    if trial.is_ours() {
+        check_log(trial, leader, &["handed over leadership"]);
+        // The next leader has nobody to hand over to.
+        let next = trial.cluster.await_leader()?;
+        stop(trial, &[next])?;
+        check_log(trial, next, &["is stepping down: it is shutting down"]);
+        check_log(trial, next, &["in sync aren't a quorum"]);
+    }
+    Ok(())
 }
 
 fn kill_with_slow_syncs(trial: &mut Trial, ms: u64) -> Result<()> {
@@ -323,15 +321,15 @@ fn frozen_target(trial: &mut Trial) -> Result<()> {
     let leader = trial.begin()?;
     let follower = trial.cluster.others(leader)[0];
     trial.victims = vec![follower];
-    let target = trial.cluster.member(follower);
-    target.freeze()?;
-    let log = target.data_dir().with_extension("transfer");
-    run_logged(
-        &mut transfer(trial, leader, follower),
-        &log,
-        Duration::from_secs(10),
+    trial.cluster.member(follower).freeze()?;
+    // It "doesn't respond" or "didn't respond", depending on when the leader notices.
+    let refusal = format!("cannot transfer leadership: server {follower} d");
+    check_refusal(
+        trial,
+        leader,
+        &format!("leader transfer {follower}"),
+        &refusal,
     )
-    .map(drop)
 }
 
 /// Kills [`LAST`], and creates more nodes than a leader keeps writes in memory. Their data can't be

@@ -14,6 +14,7 @@ use roo_testkit::wait::{Wait, wait_until};
 use roo_testkit::wire::{self, op};
 
 use super::Scenario;
+use super::checks::{check_output, require_soon};
 use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 
 pub(super) const ALL: &[u8] = &[1, 2, 3];
@@ -33,6 +34,11 @@ pub(super) const SETTLING_TIME: Duration = Duration::from_millis(2500);
 
 /// A server that hasn't served for this long after its start is taken to refuse.
 pub(super) const REFUSAL_TIME: Duration = Duration::from_secs(6);
+
+/// The setting that allows `mntr`.
+pub(super) const ALL_WORDS: &str = "4lw.commands.whitelist=*";
+
+pub(super) const RECONFIG: &str = "reconfigEnabled=true";
 
 /// An ensemble of one voter that can grow to three.
 pub(super) const ONE_VOTER: Scenario = Scenario {
@@ -54,6 +60,17 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
             .args([from, to]),
     )
     .map(drop)
+}
+
+/// Copies a server's directory. A running server is frozen meanwhile, so that no file disappears.
+pub(super) fn copy_data(trial: &Trial, id: u8, to: &Path) -> Result<()> {
+    let member = trial.cluster.member(id);
+    if !member.is_running() {
+        return copy(member.data_dir(), to);
+    }
+    member.freeze()?;
+    copy(member.data_dir(), to)?;
+    member.thaw()
 }
 
 pub(super) fn create_nodes(trial: &Trial, server: u8, prefix: &str) -> Result<()> {
@@ -136,13 +153,23 @@ pub(super) fn stop(trial: &mut Trial, ids: &[u8]) -> Result<()> {
         .try_for_each(|id| trial.cluster.member_mut(*id).stop())
 }
 
-/// Lists three voters in the zoo.cfg of each.
-pub(super) fn list_all(trial: &mut Trial) -> Result<()> {
-    let list = Vec::from_iter(
-        ALL.iter()
-            .map(|id| trial.cluster.member(*id).line(Role::Participant)),
-    );
-    ALL.iter().try_for_each(|id| {
+pub(super) fn kill(trial: &mut Trial, ids: &[u8]) -> Result<()> {
+    ids.iter()
+        .try_for_each(|id| trial.cluster.member_mut(*id).kill())
+}
+
+/// Gives the server on a spare host another id.
+pub(super) fn set_id(trial: &mut Trial, host: u8, id: u8) -> Result<()> {
+    let member = trial.cluster.member_mut(host);
+    member.id = id.into();
+    member.create_data_dir()
+}
+
+/// Lists these hosts, and no others, in the zoo.cfg of each of `servers`.
+pub(super) fn list(trial: &mut Trial, servers: &[u8], hosts: &[u8]) -> Result<()> {
+    let line = |host: &u8| trial.cluster.member(*host).line(Role::Participant);
+    let list = Vec::from_iter(hosts.iter().map(line));
+    servers.iter().try_for_each(|id| {
         let member = trial.cluster.member_mut(*id);
         member.list.clone_from(&list);
         member.configure(&[])
@@ -160,8 +187,13 @@ pub(super) fn serves_within(trial: &mut Trial, id: u8, limit: Duration) -> bool 
 
 /// Requires that this very server comes to serve all nodes.
 pub(super) fn check_catches_up(trial: &mut Trial, id: u8) -> Result<()> {
+    check_serves(trial, id, PREFIX)
+}
+
+/// Like [`check_catches_up`], for the nodes with this prefix.
+pub(super) fn check_serves(trial: &mut Trial, id: u8, prefix: &str) -> Result<()> {
     if serves_within(trial, id, trial.timeout(ELECTION_TIMEOUT)) {
-        let count = count_nodes(trial, id, PREFIX)?;
+        let count = count_nodes(trial, id, prefix)?;
         trial.require(
             count == NODES,
             format!("server {id} serves {count} of {NODES} nodes"),
@@ -181,13 +213,8 @@ pub(super) fn count_in_files(trial: &Trial, id: u8, prefix: &str) -> Result<usiz
     Ok(BTreeSet::from_iter(found.lines()).len())
 }
 
-/// Runs `roo` on a server's host, requires that it succeeds, and returns its output.
-pub(super) fn run_roo(
-    trial: &mut Trial,
-    id: u8,
-    command: &str,
-    arguments: &[&str],
-) -> Result<String> {
+/// The command that runs `roo` on a server's host, where it needs no login.
+pub(super) fn roo_on(trial: &Trial, id: u8, command: &str, arguments: &[&str]) -> Command {
     let mut roo = Command::new(roo_binary());
     roo.args(command.split(' ')).args(arguments);
     let mut roo = trial.cluster.network.command_on(id, &roo);
@@ -195,54 +222,74 @@ pub(super) fn run_roo(
         "ROO_SERVERS",
         format!("127.0.0.1:{}", trial.address(id).port()),
     );
+    roo
+}
+
+/// Runs `roo` on a server's host, and returns its exit code and its output.
+pub(super) fn try_roo(
+    trial: &Trial,
+    id: u8,
+    command: &str,
+    arguments: &[&str],
+) -> Result<(Option<i32>, String)> {
+    let mut roo = roo_on(trial, id, command, arguments);
     let log = data_dir(trial, id).with_extension("command");
     let (status, output) = run_logged(&mut roo, &log, trial.timeout(MAX_PAUSE))?;
+    Ok((status.and_then(|it| it.code()), output))
+}
+
+/// Like [`try_roo`], but requires that the command succeeds.
+pub(super) fn run_roo(
+    trial: &mut Trial,
+    id: u8,
+    command: &str,
+    arguments: &[&str],
+) -> Result<String> {
+    let (code, output) = try_roo(trial, id, command, arguments)?;
     trial.require(
-        status.is_some_and(|it| it.success()),
-        format!("`roo {command}` fails"),
+        code == Some(0),
+        format!("`roo {command}` fails: {output:?}"),
     );
     Ok(output)
 }
 
-/// If RooKeeper's servers elect no leader, runs `roo recover` once, on the first of them. Returns
-/// whether it did.
-pub(super) fn recover_if_waiting(trial: &mut Trial, ids: &[u8]) -> Result<bool> {
-    if !trial.is_ours() || trial.cluster.leader_within(ids, REFUSAL_TIME).is_some() {
-        return Ok(false);
-    }
-    let (_, status) = trial.status(ids, &[])?;
-    trial.require(
-        status.contains("roo recover"),
-        "`roo status` doesn't suggest `roo recover`",
-    );
-    let config = trial.cluster.member(ids[0]).config_file();
-    run_roo(
-        trial,
-        ids[0],
-        "recover",
-        &[&config.to_string_lossy(), "--accept-data-loss"],
-    )?;
-    trial.note("it waits for one `roo recover`");
-    Ok(true)
+/// Requires that `roo` refuses a command with exit code 1 and a single line that contains `text`.
+pub(super) fn check_refusal(trial: &mut Trial, id: u8, command: &str, text: &str) -> Result<()> {
+    let (code, output) = try_roo(trial, id, command, &[])?;
+    let is_refused = code == Some(1) && output.lines().count() == 1 && output.contains(text);
+    trial.require(is_refused, format!("`roo {command}` says {output:?}"));
+    Ok(())
 }
 
-/// Requires that `roo status`, given only this server, soon reports writes that aren't served.
-pub(super) fn check_alert(trial: &mut Trial, id: u8) {
-    let alerts = [
-        "the ensemble has lost",
-        "its history is unrelated",
-        "is the leader, but so is",
-    ];
-    let is_alert = |text: &str| alerts.iter().any(|it| text.contains(it));
-    if trial.is_ours() {
-        let alerts = || {
-            trial
-                .status(&[id], &[])
-                .map(|(is_healthy, it)| !is_healthy && is_alert(&it))
-        };
-        let waited = Wait::at_most(MAX_PAUSE)
-            .every_ms(500)
-            .until("there is an alert", alerts);
-        trial.require(waited.is_ok(), format!("server {id} raises no alert"));
+/// If RooKeeper's servers elect no leader, runs `roo recover` once, on the first of them. Returns
+/// its output if it did.
+pub(super) fn recover_if_waiting(trial: &mut Trial, ids: &[u8]) -> Result<Option<String>> {
+    if !trial.is_ours() || trial.cluster.leader_within(ids, REFUSAL_TIME).is_some() {
+        return Ok(None);
     }
+    // On a busy machine, the election may only be late.
+    let has_leader = |trial: &Trial| ids.iter().any(|id| trial.cluster.leads(*id));
+    require_soon(
+        trial,
+        "`roo status` doesn't suggest `roo recover`",
+        |trial| Ok(has_leader(trial) || trial.status(ids, &[])?.1.contains("`roo recover zoo.cfg`")),
+    );
+    if has_leader(trial) {
+        return Ok(None);
+    }
+    let config = trial.cluster.member(ids[0]).config_file();
+    let arguments = [&config.to_string_lossy(), "--accept-data-loss"];
+    let output = run_roo(trial, ids[0], "recover", &arguments)?;
+    check_output(trial, &output, &["The ensemble is serving."]);
+    trial.note("it waits for one `roo recover`");
+    Ok(Some(output))
+}
+
+/// Like [`recover_if_waiting`], but RooKeeper must wait, and the command must say all of `texts`.
+pub(super) fn recover(trial: &mut Trial, ids: &[u8], texts: &[&str]) -> Result<()> {
+    match recover_if_waiting(trial, ids)? {
+        Some(output) => check_output(trial, &output, texts),
+        None => trial.require(!trial.is_ours(), "the servers don't wait for `roo recover`"),
+    }
+    Ok(())
 }

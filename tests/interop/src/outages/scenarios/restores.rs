@@ -6,24 +6,38 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use roo_testkit::cluster::Role;
 use roo_testkit::process::Process;
-use roo_testkit::servers::{hosts, output_of, pause, roo_binary};
-use roo_testkit::wait::{Wait, wait_until};
+use roo_testkit::servers::{empty_dir, hosts, output_of, pause, roo_binary};
+use roo_testkit::wait::wait_until;
 
 use self::Backup::{Bare, BareInPlace, Files, Live, Volume};
 use super::Scenario;
+use super::checks::{check_alert, check_is_zero, check_log, check_members, require_soon};
 use super::operator::{
-    ELECTION_TIMEOUT, NODES, ONE_VOTER, PREFIX, REFUSAL_TIME, SETTLING_TIME, await_service,
-    check_alert, check_catches_up, check_nodes, copy, count_in_files, count_nodes, create_nodes,
-    data_dir, kill_all, list_all, recover_if_waiting, restart_and_check, run_roo, serves_within,
-    start, stop, write_and_kill, write_nodes,
+    ALL, ALL_WORDS, ELECTION_TIMEOUT, NODES, ONE_VOTER, PREFIX, RECONFIG, REFUSAL_TIME,
+    SETTLING_TIME, await_service, check_catches_up, check_nodes, check_refusal, check_serves, copy,
+    count_in_files, count_nodes, create_nodes, data_dir, kill_all, list, recover_if_waiting,
+    restart_and_check, run_roo, serves_within, start, stop, write_and_kill, write_nodes,
 };
-use crate::outages::trial::{MAX_PAUSE, Trial};
+use crate::outages::trial::Trial;
 
+/// A mirror that is ahead of all servers only reads again when its session has timed out.
 const MIRROR: Scenario = Scenario {
-    is_in_apache: false,
+    settings: &["maxSessionTimeout=10000"],
+    ..Scenario::OURS
+};
+
+const RESTORE_ONE: Scenario = Scenario {
+    settings: &[ALL_WORDS],
     ..Scenario::DEFAULT
+};
+
+const BEFORE_ADD: Scenario = Scenario {
+    spares: 2,
+    settings: &[RECONFIG, "standaloneEnabled=false"],
+    ..Scenario::OURS
 };
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -73,13 +87,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "restore-one",
         description: "one server is restored from an old copy, and is cut off at first",
         script: |trial| restore_one(trial, Files),
-        ..Scenario::DEFAULT
+        ..RESTORE_ONE
     },
     Scenario {
         name: "restore-one-volume",
         description: "the same with a volume snapshot",
         script: |trial| restore_one(trial, Volume),
-        ..Scenario::DEFAULT
+        ..RESTORE_ONE
     },
     Scenario {
         name: "before-growth",
@@ -92,6 +106,26 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "the same with a volume snapshot from that time",
         script: |trial| restore_one(trial, Volume),
         ..ONE_VOTER
+    },
+    Scenario {
+        name: "before-add",
+        description: "two of five servers start alone on volume snapshots from before `roo member add`",
+        script: |trial| restore_from_before_add(trial, Volume),
+        settings: &[],
+        ..BEFORE_ADD
+    },
+    Scenario {
+        name: "before-add-reconfig",
+        description: "the same with `reconfigEnabled`",
+        script: |trial| restore_from_before_add(trial, Volume),
+        ..BEFORE_ADD
+    },
+    Scenario {
+        name: "before-add-single",
+        description: "the same with a copy of the former only voter",
+        script: |trial| restore_from_before_add(trial, Files),
+        servers: 1,
+        ..BEFORE_ADD
     },
     Scenario {
         name: "old-list",
@@ -136,7 +170,17 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         servers: 1,
         ..MIRROR
     },
+    Scenario {
+        name: "mirror-standalone-files",
+        description: "the same with a copy of its files",
+        script: |trial| undo_under_mirror(trial, Files),
+        servers: 1,
+        ..MIRROR
+    },
 ];
+
+/// Why a server from before a growth waits.
+const OTHER_VOTERS: &str = "zoo.cfg lists other voters";
 
 /// How the directory of a running server is saved.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -158,6 +202,7 @@ impl Backup {
         for id in ids {
             let member = trial.cluster.member(*id);
             let dir = member.data_dir();
+            empty_dir(&dir.with_extension("backup"))?;
             member.freeze()?;
             copy(dir, &dir.with_extension("backup"))?;
             if self == Volume {
@@ -245,10 +290,14 @@ fn go_back(trial: &mut Trial, backup: Backup) -> Result<()> {
     backup.take(trial, &[1])?;
     if trial.scenario.servers == 1 {
         stop(trial, &[1])?;
-        list_all(trial)?;
+        list(trial, ALL, ALL)?;
         for ids in [&[1, 2][..], &[3]] {
             start(trial, ids)?;
             trial.cluster.await_leader()?;
+        }
+        if trial.is_ours() {
+            check_members(trial, ALL, ALL);
+            check_serves(trial, 3, "old-")?;
         }
     }
     write_nodes(trial)?;
@@ -258,10 +307,10 @@ fn go_back(trial: &mut Trial, backup: Backup) -> Result<()> {
 }
 
 fn restore_with_old_list(trial: &mut Trial, backup: Backup) -> Result<()> {
-    let list = trial.cluster.member(1).list.clone();
+    let old_list = trial.cluster.member(1).list.clone();
     go_back(trial, backup)?;
     let member = trial.cluster.member_mut(1);
-    member.list = list;
+    member.list = old_list;
     member.configure(&[])?;
     // The others dial it less often by then.
     pause(SETTLING_TIME);
@@ -276,9 +325,46 @@ fn restore_one(trial: &mut Trial, backup: Backup) -> Result<()> {
     start(trial, &[1])?;
     let leads = serves_within(trial, 1, REFUSAL_TIME);
     trial.require(!leads, "there are two leaders");
+    let has_grown = trial.scenario.servers == 1;
+    if has_grown {
+        check_log(trial, 1, &[OTHER_VOTERS]);
+    }
     trial.cluster.network.heal()?;
     check_catches_up(trial, 1)?;
+    // A volume snapshot looks like a disk that has lost writes, which does count as damage.
+    if !has_grown && backup == Files {
+        check_is_zero(trial, 1, "roo_damage_findings");
+    }
     check_nodes(trial, &[2, 3])
+}
+
+/// The restored servers are a quorum of the old ensemble, but not of the one in their zoo.cfg.
+fn restore_from_before_add(trial: &mut Trial, backup: Backup) -> Result<()> {
+    let size = trial.scenario.servers;
+    let all = Vec::from_iter(1..=size + trial.scenario.spares);
+    let (restored, others) = all.split_at(usize::from(size / 2 + 1));
+    create_nodes(trial, 1, "old-")?;
+    check_members(trial, restored, &trial.cluster.ids());
+    backup.take(trial, restored)?;
+    for &id in &all[size.into()..] {
+        list(trial, &[id], &all)?;
+        start(trial, &[id])?;
+        let line = trial.cluster.member(id).line(Role::Participant);
+        // Without a login, only the leader's host may change the members.
+        let leader = trial.cluster.await_leader()?;
+        run_roo(trial, leader, "member add", &[&line])?;
+    }
+    create_nodes(trial, 1, PREFIX)?;
+    check_members(trial, &all, &all);
+    kill_all(trial)?;
+    backup.restore(trial, restored)?;
+    list(trial, &all, &all)?;
+    start(trial, restored)?;
+    check_log(trial, 1, &[OTHER_VOTERS]);
+    let leads = restored.iter().any(|id| trial.cluster.leads(*id));
+    trial.require(!leads, "a restored server leads");
+    start(trial, others)?;
+    all.iter().try_for_each(|id| check_catches_up(trial, *id))
 }
 
 /// Both sides write in the second epoch unless it's skipped, so that their zxids are the same. A
@@ -318,6 +404,8 @@ fn late_return(trial: &mut Trial, backup: Backup) -> Result<()> {
     Ok(())
 }
 
+/// The first restore leaves the servers behind the mirror's position. After the second, their zxids
+/// pass it again.
 fn undo_under_mirror(trial: &mut Trial, backup: Backup) -> Result<()> {
     let ids = trial.cluster.ids();
     let dir = data_dir(trial, 1).with_file_name("mirror");
@@ -330,17 +418,29 @@ fn undo_under_mirror(trial: &mut Trial, backup: Backup) -> Result<()> {
     pull.args(["mirror", "pull", "--follow", "/app"]).arg(&dir);
     let _mirror = Process::spawn_logged(&mut pull, &dir.with_extension("log"))?;
     wait_until("the mirror has the first value", || has("good"))?;
-    backup.take(trial, &ids)?;
-    trial.session(1)?.set("/app/mode", b"bad")?;
-    wait_until("the mirror has the change", || has("bad"))?;
-    kill_all(trial)?;
-    backup.restore(trial, &ids)?;
-    start(trial, &ids)?;
-    if let Some(leader) = await_service(trial, &ids) {
-        // The zxids pass the mirror's position again.
-        create_nodes(trial, leader, PREFIX)?;
-        let undone = Wait::at_most(MAX_PAUSE).until("the change is undone", || has("good"));
-        trial.require(undone.is_ok(), "the mirror keeps the undone change");
+    for (undone_writes, later_writes) in [(100, 0), (0, 100)] {
+        backup.take(trial, &ids)?;
+        write_elsewhere(trial, undone_writes)?;
+        trial.session(1)?.set("/app/mode", b"bad")?;
+        wait_until("the mirror has the change", || has("bad"))?;
+        let listing = run_roo(trial, 1, "watch --list --count 0 /app", &[])?;
+        let position = listing.split_whitespace().last().context("no position")?;
+        kill_all(trial)?;
+        backup.restore(trial, &ids)?;
+        start(trial, &ids)?;
+        if await_service(trial, &ids).is_none() {
+            break;
+        }
+        write_elsewhere(trial, later_writes)?;
+        require_soon(trial, "the mirror keeps the undone change", |_| has("good"));
+        let watch = format!("watch --since {position} --count 1 --value /app");
+        check_refusal(trial, 1, &watch, "is no longer available")?;
     }
     Ok(())
+}
+
+/// Raises the zxid without a change that the mirror gets.
+fn write_elsewhere(trial: &Trial, count: usize) -> Result<()> {
+    let mut session = trial.session(1)?;
+    (0..count).try_for_each(|_| session.set("/", b"").map(drop))
 }

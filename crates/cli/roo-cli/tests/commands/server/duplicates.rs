@@ -8,7 +8,6 @@ use roo_testkit::session::Session;
 use roo_testkit::wait::{Wait, await_true};
 
 use crate::support::process::{cluster, kind};
-use crate::support::{Output, command};
 
 /// Copies all members. Each copy lists the originals, except in its own line, because it needs a
 /// free port on this host.
@@ -32,26 +31,6 @@ fn await_refused(copy: &Member) {
         let other = format!("server {other} at ");
         let is_refusal = |line: &str| line.contains(&other) && line.contains("if this is a copy");
         await_true("the refusal", || copy.output().lines().any(is_refusal));
-    }
-}
-
-#[test]
-fn copies_of_running_members_serve_nobody_and_say_why() {
-    let dir = tempfile::tempdir().unwrap();
-    let production = cluster(&dir.path().join("production"), 3, &[]);
-    let mut copies = copies(dir.path(), &production);
-    let open = |it: &Member| Session::open_soon(it.address()).unwrap();
-    let sessions: Vec<_> = production.running().map(open).collect();
-    copies.launch(&[]).unwrap();
-    for copy in copies.running() {
-        await_refused(copy);
-        assert!(Session::open(copy.address()).is_err());
-    }
-    let hosts = copies[0].address().to_string();
-    Output::of(&mut command(&hosts, dir.path(), &["status"])).assert_out("if this is a copy");
-    // A member that had lost its leader would have closed these connections.
-    for mut session in sessions {
-        session.set("/", b"").unwrap();
     }
 }
 

@@ -10,7 +10,7 @@ use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
 
 use super::slow_disk::leader_of_an_observer;
-use crate::support::process::{Server, configure, server_command};
+use crate::support::process::{Server, server_command};
 
 const LINES: &str = "snapCount=10\nautopurge.purgeInterval=0\n";
 /// Enough for a snapshot to be due.
@@ -118,36 +118,4 @@ fn a_leader_with_a_gap_between_two_epochs_sends_a_snapshot() {
     let expected = names(leader.address);
     assert_eq!(expected.len(), 3 * WRITES + 1);
     assert_eq!(names(observer.address), expected);
-}
-
-#[test]
-fn the_newest_three_logs_are_enough_after_many_restarts() {
-    for is_member in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let home = dir.path().join("1");
-        let mut server = serving(if is_member {
-            leader_of_an_observer(dir.path(), "")
-        } else {
-            fs::create_dir(&home).unwrap();
-            configure(&home, "");
-            Server::of(&home)
-        });
-        for prefix in ["a", "b", "c", "d", "e"] {
-            write(server.address, prefix);
-            let mut logs = files(&home, "log.");
-            logs.sort();
-            let (old, newest) = logs.split_at(logs.len().saturating_sub(3));
-            if let [(first, _), _, _] = newest {
-                await_true("a snapshot makes room for another log", || {
-                    has_file_after(&home, "snapshot.", *first)
-                });
-            }
-            server.stop();
-            for (_, path) in old {
-                fs::remove_file(path).unwrap();
-            }
-            server = serving(Server::of(&home));
-        }
-        assert_eq!(names(server.address).len(), 5 * WRITES + 1);
-    }
 }

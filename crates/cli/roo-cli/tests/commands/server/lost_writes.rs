@@ -119,14 +119,10 @@ fn release(member: &Member, dir: &Path, lost: &str) {
 
 #[test]
 fn histories_with_the_same_zxids_are_neither_mixed_nor_deleted() {
-    for (removed, writes, restarts) in [
-        ("version-2", 30, 0),
-        ("", 30, 0),
-        ("version-2", 2, 0),
-        ("", 2, 2),
-    ] {
+    // In the other tests, the servers keep the files beside `version-2`.
+    for (writes, restarts) in [(30, 0), (2, 2)] {
         let dir = tempfile::tempdir().unwrap();
-        let cluster = diverge(dir.path(), &[], removed, writes, restarts);
+        let cluster = diverge(dir.path(), &[], "", writes, restarts);
         await_loss(&cluster);
         release(&cluster[0], dir.path(), "/old9");
     }

@@ -1,4 +1,4 @@
-//! What a server does between SIGTERM and its exit, and transfers to servers that don't respond.
+//! What a server does between SIGTERM and its exit.
 
 use std::fs;
 use std::io::Write;
@@ -6,14 +6,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use roo_testkit::cluster::Cluster;
-use roo_testkit::servers::{fetch, free_address, hosts};
+use roo_testkit::servers::{fetch, free_address};
 use roo_testkit::session::Session;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::await_true;
 use roo_testkit::wire::{Client, ConnectRequest, Reply, create, op, packet, read};
 
 use crate::support::process::{Server, cluster, configure, server_command, signal, standalone};
-use crate::support::{Output, command};
 
 /// Servers that don't wait for their disks, and the index of their leader.
 fn start(dir: &Path, count: u16) -> (Cluster, usize) {
@@ -31,20 +30,6 @@ fn stop(ensemble: &mut Cluster, index: usize) -> String {
     let log = member.server().unwrap().log.clone();
     member.stop().unwrap();
     fs::read_to_string(log).unwrap()
-}
-
-#[test]
-fn a_leader_hands_over_unless_the_others_are_no_quorum() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut ensemble, leader) = start(dir.path(), 3);
-    let log = stop(&mut ensemble, leader);
-    assert_contains(&log, "handed over leadership");
-
-    ensemble.await_ready().unwrap();
-    let leader = ensemble.await_leader().unwrap();
-    let log = stop(&mut ensemble, leader);
-    assert_contains(&log, "is stepping down: it is shutting down");
-    assert_contains(&log, "in sync aren't a quorum");
 }
 
 /// A standalone server whose log stalls while the returned file exists.
@@ -146,20 +131,6 @@ fn a_second_signal_stops_a_server_whose_disk_hangs() {
     signal(server.id(), "INT");
     let ended = server.ended();
     ended.assert_code(0).assert_err("stopping at once");
-}
-
-#[test]
-fn a_transfer_to_a_frozen_server_fails_and_the_leader_stays() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut ensemble, leader) = start(dir.path(), 3);
-    let frozen = &mut ensemble[(leader + 1) % 3];
-    frozen.server().unwrap().freeze().unwrap();
-    let id = frozen.id.to_string();
-    let hosts = hosts(&[ensemble[leader].address()]);
-    let words = ["leader", "transfer", &id];
-    let output = Output::of(&mut command(&hosts, dir.path(), &words));
-    output.refused(1, &format!("cannot transfer leadership: server {id} d"));
-    assert_eq!(ensemble[leader].mode().as_deref(), Some("leader"));
 }
 
 #[test]
