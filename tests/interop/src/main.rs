@@ -2,7 +2,6 @@
 //! `cargo xtask interop` runs them.
 #![allow(clippy::print_stdout)] // The tests print their reports.
 
-mod abuse;
 mod api;
 mod backup;
 mod book;
@@ -55,8 +54,6 @@ use roo_testkit::servers::recent_logs;
 #[derive(Debug, Parser)]
 #[command(name = "interop")]
 enum Command {
-    /// Attack a server with many misbehaving clients while it serves a normal one.
-    Abuse(abuse::AbuseArgs),
     /// Generate a client from the description of the HTTP API, and use it.
     Api(api::ApiArgs),
     /// Save the changes of an ensemble in MinIO, while both fail, and check the backup.
@@ -133,7 +130,6 @@ enum Command {
 
 fn run() -> Result<()> {
     match Command::parse() {
-        Command::Abuse(arguments) => abuse::run(&arguments),
         Command::Api(arguments) => api::run(arguments),
         Command::Backup(arguments) => backup::run(&arguments),
         Command::Book(arguments) => book::run(&arguments),

@@ -2,6 +2,7 @@
 //!
 //! *Applications* have the timeouts and delays of Java's client, and show what users notice.
 //! *Probes* stay with one server and reconnect at once, so they show when the servers accept writes.
+//! A *visitor* opens one session after the other.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use roo_testkit::session::{Session, SessionExpired};
@@ -36,6 +37,9 @@ const RECONNECT_DELAY_MS: u64 = 1_000;
 
 /// The time between two writes of a probe, which limits the precision of the pause.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time between two sessions of a visitor.
+const VISIT_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Long enough for each client to send its next write, and for all servers to log it.
 const SETTLING_TIME: Duration = Duration::from_millis(300);
@@ -65,7 +69,7 @@ pub(super) enum Failure {
 pub(super) struct Observations {
     /// The times of acknowledged writes, in order.
     pub(super) acknowledgements: Vec<Instant>,
-    /// How long the probes' writes have taken since the measurement began.
+    /// How long the requests of probes and visitors have taken since the measurement began.
     pub(super) latencies: Vec<Duration>,
     /// The failures, and the servers at which they happened.
     pub(super) failures: Vec<(u8, Failure)>,
@@ -109,6 +113,15 @@ impl Shared {
     fn observations(&self) -> MutexGuard<'_, Observations> {
         let locked = self.observations.lock();
         locked.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records how long a request takes.
+    fn timed<T>(&self, request: impl FnOnce() -> T) -> T {
+        let sent = Instant::now();
+        let reply = request();
+        let latency = sent.elapsed();
+        self.observations().latencies.push(latency);
+        reply
     }
 }
 
@@ -160,6 +173,30 @@ impl Load {
         };
         client.session.ensure_node(&client.node)?;
         self.threads.push(thread::spawn(move || client.run()));
+        Ok(())
+    }
+
+    /// Starts a client that opens a session, pings, writes, and reads what it has written, again
+    /// and again. Each of these must succeed.
+    pub(super) fn add_visitor(&mut self, server: SocketAddr) -> Result<()> {
+        const NODE: &str = "/visitor";
+        let mut first = Session::open(server)?;
+        first.create(NODE, &[0; 8])?;
+        first.close()?;
+        let shared = Arc::clone(&self.shared);
+        self.threads.push(thread::spawn(move || {
+            for visit in (1_u64..).take_while(|_| !shared.is_over.load(Ordering::SeqCst)) {
+                let value = visit.to_be_bytes();
+                let mut session = shared.timed(|| Session::open(server))?;
+                shared.timed(|| session.call(op::PING, &[]))?;
+                shared.timed(|| session.set(NODE, &value))?;
+                let read = shared.timed(|| session.get(NODE))?;
+                ensure!(read == value, "a client doesn't read what it has written");
+                session.close()?;
+                pause(VISIT_INTERVAL);
+            }
+            Ok(())
+        }));
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 //! Every automatic reaction that Apache ZooKeeper lacks needs a scenario with the harmless situation
 //! that looks like its trigger.
 
+mod abuse;
 mod automation;
 mod checks;
 mod clients;
@@ -26,7 +27,7 @@ pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 9] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 10] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
     ("Copies beside production", copies::SCENARIOS),
@@ -39,6 +40,7 @@ pub(super) const GROUPS: [(&str, &[Scenario]); 9] = [
         "Clients that overload a server with 256 MB",
         overload::SCENARIOS,
     ),
+    ("Clients that attack a standalone server", abuse::SCENARIOS),
 ];
 
 /// The scenarios of `--sample`. Long ones come first, so that none is left running by itself.

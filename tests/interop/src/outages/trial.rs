@@ -110,8 +110,12 @@ impl Trial {
             self.load.add(&self.cluster, server, Role::Probe)?;
         }
         pause(LEAD_TIME);
-        wait_until("clients write", || Ok(self.load.observations().epoch > 0))?;
-        let leader = self.cluster.await_leader()?;
+        let has_written = || Ok(!self.load.observations().acknowledgements.is_empty());
+        wait_until("clients write", has_written)?;
+        let leader = match self.scenario.servers {
+            1 => 1,
+            _ => self.cluster.await_leader()?,
+        };
         let mut seen = self.load.observations();
         seen.failures.clear();
         seen.latencies.clear();

@@ -1,7 +1,6 @@
 //! Thousands of concurrent sessions, idle or with watches.
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -64,26 +63,18 @@ fn await_frames(sessions: &mut [Client], xid: i32, count: usize) -> Result<()> {
 }
 
 /// Idle sessions must still exist when they send a ping, and closing them must free everything.
-pub(super) fn idle(context: &Context<'_>) -> Result<String> {
-    let began = Instant::now();
+pub(super) fn idle(context: &Context<'_>) -> Result<()> {
+    let before = context.metric("srvr", "Connections:")?;
     let mut sessions = sessions(context.address, context.connections)?;
-    let connected = began.elapsed();
-    context.bystander.await_rounds(200)?;
-    let began = Instant::now();
+    context.await_replies(200)?;
     all_ask(&mut sessions, 11, &[], -2)?;
-    let pinged = began.elapsed();
     drop(sessions);
-    let began = Instant::now();
-    context.await_metric("srvr", "Connections:", |left| left <= 4)?;
-    Ok(format!(
-        "{} sessions opened in {connected:.1?}, pings answered in {pinged:.1?}, gone in {:.1?}",
-        context.connections,
-        began.elapsed()
-    ))
+    // The clients of the measurement stay.
+    context.await_metric("srvr", "Connections:", |left| left <= before + 2)
 }
 
 /// Every session sets a data watch and a child watch on the same node, which then changes.
-pub(super) fn one_node_watched(context: &Context<'_>) -> Result<String> {
+pub(super) fn one_node_watched(context: &Context<'_>) -> Result<()> {
     let mut writer = Client::connect(context.address, &ConnectRequest::default())?;
     writer.create("/one", b"")?;
     let mut sessions = sessions(context.address, context.connections)?;
@@ -92,28 +83,18 @@ pub(super) fn one_node_watched(context: &Context<'_>) -> Result<String> {
     all_ask(&mut sessions, 8, &watch, 2)?;
     let watches = 2 * context.connections as u64;
     context.await_metric("mntr", "zk_watch_count", |count| count == watches)?;
-    let began = Instant::now();
     writer.call(1, op::SET_DATA, &wire::set("/one", b"new"))?;
-    let answered = began.elapsed();
     await_frames(&mut sessions, EVENT, 1)?;
-    let data_events = began.elapsed();
-    let began = Instant::now();
     writer.create("/one/child", b"")?;
     await_frames(&mut sessions, EVENT, 1)?;
-    let child_events = began.elapsed();
-    context.await_metric("mntr", "zk_watch_count", |count| count == 0)?;
-    Ok(format!(
-        "{watches} watches on one node: {} events of one setData in {data_events:.1?} \
-         (itself answered in {answered:.1?}), of one create in {child_events:.1?}",
-        context.connections
-    ))
+    context.await_metric("mntr", "zk_watch_count", |count| count == 0)
 }
 
 const WATCHERS: usize = 100;
 const PATHS: usize = 1_000;
 
 /// 100 sessions watch the same 1,000 nodes, which then all change.
-pub(super) fn many_nodes_watched(context: &Context<'_>) -> Result<String> {
+pub(super) fn many_nodes_watched(context: &Context<'_>) -> Result<()> {
     let mut writer = Client::connect(context.address, &ConnectRequest::default())?;
     let paths: Vec<String> = (0..PATHS)
         .map(|index| format!("/watched-{index}"))
@@ -126,26 +107,18 @@ pub(super) fn many_nodes_watched(context: &Context<'_>) -> Result<String> {
         .iter()
         .flat_map(|path| packet(1, 3, &wire::read_and_watch(path)))
         .collect();
-    let began = Instant::now();
     for client in &mut sessions {
         client.send_raw(&exists);
         await_frames(std::slice::from_mut(client), 1, PATHS)?;
     }
-    let set_up = began.elapsed();
     let watches = (WATCHERS * PATHS) as u64;
     context.await_metric("mntr", "zk_watch_count", |count| count == watches)?;
     let sets: Vec<u8> = paths
         .iter()
         .flat_map(|path| packet(1, 5, &Encoder::new().text(path).buffer(None).int(-1).0))
         .collect();
-    let began = Instant::now();
     writer.send_raw(&sets);
     await_frames(std::slice::from_mut(&mut writer), 1, PATHS)?;
     await_frames(&mut sessions, EVENT, PATHS)?;
-    let events = began.elapsed();
-    context.await_metric("mntr", "zk_watch_count", |count| count == 0)?;
-    Ok(format!(
-        "{watches} watches on {PATHS} nodes set in {set_up:.1?}, their events after {PATHS} \
-         setData in {events:.1?}"
-    ))
+    context.await_metric("mntr", "zk_watch_count", |count| count == 0)
 }

@@ -4,7 +4,6 @@
 use std::io::{ErrorKind, Read, Write};
 use std::iter;
 use std::net::TcpStream;
-use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use roo_testkit::wire::{ConnectRequest, Encoder};
@@ -77,27 +76,22 @@ fn await_handshake(socket: &mut TcpStream) -> Result<()> {
 }
 
 /// Handshakes that stop after half of the greeting, or after the server's answer, must time out.
-pub(super) fn halves(context: &Context<'_>) -> Result<String> {
+pub(super) fn halves(context: &Context<'_>) -> Result<()> {
     let greeting = greeting(context)?;
     let (half, _) = greeting.split_at(greeting.len() / 2);
     let mut silent = sessions(context, HALVES, half)?;
     let mut answered = sessions(context, HALVES, &greeting)?;
     answered.iter_mut().try_for_each(await_handshake)?;
-    context.bystander.await_rounds(100)?;
-    let began = Instant::now();
+    context.await_replies(100)?;
     silent.append(&mut answered);
     for socket in silent {
         await_end(socket)?;
     }
-    Ok(format!(
-        "{} half handshakes closed after {:.1?}",
-        2 * HALVES,
-        began.elapsed()
-    ))
+    Ok(())
 }
 
 /// Greetings in single bytes must be answered.
-pub(super) fn byte_by_byte(context: &Context<'_>) -> Result<String> {
+pub(super) fn byte_by_byte(context: &Context<'_>) -> Result<()> {
     let greeting = greeting(context)?;
     let sockets = iter::repeat_with(|| open(context)).take(SLOW);
     let mut sockets = sockets.collect::<Result<Vec<_>>>()?;
@@ -107,11 +101,11 @@ pub(super) fn byte_by_byte(context: &Context<'_>) -> Result<String> {
         }
     }
     sockets.iter_mut().try_for_each(await_handshake)?;
-    Ok(format!("{SLOW} greetings of {} bytes", greeting.len()))
+    Ok(())
 }
 
 /// Bytes that aren't TLS must end the connection.
-pub(super) fn garbage(context: &Context<'_>) -> Result<String> {
+pub(super) fn garbage(context: &Context<'_>) -> Result<()> {
     let plain = Encoder::new()
         .buffer(Some(&ConnectRequest::default().body()))
         .0;
@@ -133,6 +127,5 @@ pub(super) fn garbage(context: &Context<'_>) -> Result<String> {
             );
         }
     }
-    context.bystander.await_rounds(100)?;
-    Ok(format!("{} connections closed", kinds.len() * EACH))
+    context.await_replies(100)
 }

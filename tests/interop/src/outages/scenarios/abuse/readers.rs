@@ -1,7 +1,5 @@
 //! Clients that send requests without reading the replies.
 
-use std::time::Instant;
-
 use anyhow::{Context as _, Result, ensure};
 
 use super::Context;
@@ -28,7 +26,7 @@ fn expect_reply(client: &mut Client, xid: i32) -> Result<Frame> {
 
 /// Clients that don't read their replies. The server must not create replies faster than they're
 /// read.
-pub(super) fn never_reading(context: &Context<'_>) -> Result<String> {
+pub(super) fn never_reading(context: &Context<'_>) -> Result<()> {
     let mut writer = Client::connect(context.address, &ConnectRequest::default())?;
     writer.create("/big", &vec![7; BIG])?;
     let get = wire::read("/big");
@@ -39,26 +37,21 @@ pub(super) fn never_reading(context: &Context<'_>) -> Result<String> {
         client.send_raw(&requests);
         deaf.push(client);
     }
-    context.bystander.await_rounds(300)?;
+    context.await_replies(300)?;
     // One of them reads after all, and must get all replies in order.
-    let began = Instant::now();
     if let Some(mut client) = deaf.pop() {
         for xid in 1..=ASKED {
             let reply = expect_reply(&mut client, xid)?;
             ensure!(reply.len() > BIG, "a reply of {} bytes", reply.len());
         }
     }
-    Ok(format!(
-        "{DEAF} clients asked for {} MB each, one read them in {:.1?}",
-        BIG * ASKED.unsigned_abs() as usize / 1_000_000,
-        began.elapsed()
-    ))
+    Ok(())
 }
 
 const PIPELINED: i32 = 100_000;
 
 /// One session sends all its requests before reading any reply; every third request is a write.
-pub(super) fn pipelined(context: &Context<'_>) -> Result<String> {
+pub(super) fn pipelined(context: &Context<'_>) -> Result<()> {
     let mut client = Client::connect(context.address, &ConnectRequest::default())?;
     client.create("/pipelined", b"")?;
     let exists = wire::read("/pipelined");
@@ -71,10 +64,8 @@ pub(super) fn pipelined(context: &Context<'_>) -> Result<String> {
         };
         requests.extend(packet(xid, op, &body));
     }
-    let began = Instant::now();
     client.send_raw(&requests);
     ensure!(!client.closed, "the server does not take all requests");
-    let sent = began.elapsed();
     let mut version = 0;
     for xid in 1..=PIPELINED {
         let reply = expect_reply(&mut client, xid)?;
@@ -86,8 +77,5 @@ pub(super) fn pipelined(context: &Context<'_>) -> Result<String> {
             "request {xid} sees version {seen}, not {version}"
         );
     }
-    Ok(format!(
-        "{PIPELINED} requests sent in {sent:.1?}, answered in {:.1?}",
-        began.elapsed()
-    ))
+    Ok(())
 }

@@ -1,8 +1,6 @@
 //! Small requests that are expensive for the server, and slow writes. Other clients must not be
 //! delayed.
 
-use std::time::Instant;
-
 use anyhow::{Context as _, Result, ensure};
 
 use super::{Context, long_session};
@@ -49,33 +47,26 @@ fn burst(client: &mut Client, times: i32, op: i32, body: &[u8], expected: i32) -
 }
 
 /// Repeated getAllChildrenNumber requests for a large tree.
-pub(super) fn counting(context: &Context<'_>) -> Result<String> {
+pub(super) fn counting(context: &Context<'_>) -> Result<()> {
     let mut client = Client::connect(context.address, &long_session())?;
     client.create("/many", b"")?;
     fill(&mut client, "/many", MANY, 0)?;
-    let began = Instant::now();
     burst(&mut client, BURST, 104, &Encoder::new().text("/many").0, 0)?;
-    let counted = began.elapsed();
-    let began = Instant::now();
     for _ in 0..5 {
         client.call(1, op::GET_CHILDREN, &wire::read("/many"))?;
     }
-    Ok(format!(
-        "{MANY} nodes counted {BURST} times in {counted:.1?}, listed 5 times in {:.1?}",
-        began.elapsed()
-    ))
+    Ok(())
 }
 
 /// getEphemerals for a session with many ephemeral nodes and a prefix that matches none; then
 /// another session with ephemeral nodes is closed.
-pub(super) fn ephemerals(context: &Context<'_>) -> Result<String> {
+pub(super) fn ephemerals(context: &Context<'_>) -> Result<()> {
     // The end of a session is one transaction, so everybody waits for it. With all `MANY` nodes,
-    // a debug build needs about as long as the bystander may wait.
+    // a debug build needs about as long as other clients may wait.
     const ENDED: usize = MANY / 4;
     let mut client = Client::connect(context.address, &long_session())?;
     client.create("/sessions", b"")?;
     fill(&mut client, "/sessions", MANY, 1)?;
-    let began = Instant::now();
     burst(
         &mut client,
         SEARCHES,
@@ -83,20 +74,15 @@ pub(super) fn ephemerals(context: &Context<'_>) -> Result<String> {
         &Encoder::new().text("/sessions/x").0,
         0,
     )?;
-    let searched = began.elapsed();
     let mut other = Client::connect(context.address, &long_session())?;
     other.create("/ending", b"")?;
     fill(&mut other, "/ending", ENDED, 1)?;
-    let began = Instant::now();
     other.call(1, -11, &[])?;
-    Ok(format!(
-        "{MANY} ephemerals searched {SEARCHES} times in {searched:.1?}, {ENDED} ended in {:.1?}",
-        began.elapsed()
-    ))
+    Ok(())
 }
 
 /// A node with many ACL entries, accessed by a connection with many identities.
-pub(super) fn long_acls(context: &Context<'_>) -> Result<String> {
+pub(super) fn long_acls(context: &Context<'_>) -> Result<()> {
     const IDENTITIES: i32 = 500;
     const ENTRIES: usize = 10_000;
     const DIFFERENT: usize = 35_000;
@@ -111,27 +97,20 @@ pub(super) fn long_acls(context: &Context<'_>) -> Result<String> {
         acl = acl.int(31).text("digest").text(&format!("other{number}:x"));
     }
     client.call(1, op::CREATE, &create_with("/guarded", &acl))?;
-    let began = Instant::now();
     let exists = wire::read("/guarded");
     burst(&mut client, BURST, 3, &exists, code::NO_AUTH)?;
-    let checked = began.elapsed();
     let mut acl = Encoder::new().int(i32::try_from(DIFFERENT)?);
     for number in 0..DIFFERENT {
         let address = format!("10.{}.{}.1", number / 256, number % 256);
         acl = acl.int(1).text("ip").text(&address);
     }
-    let began = Instant::now();
     let made = client.call(1, op::CREATE, &create_with("/long", &acl))?;
     ensure!(made.error == 0, "{DIFFERENT} entries: {}", made.error);
-    Ok(format!(
-        "{IDENTITIES} identities checked against {ENTRIES} entries {BURST} times in {checked:.1?}; \
-         {DIFFERENT} entries stored in {:.1?}",
-        began.elapsed()
-    ))
+    Ok(())
 }
 
 /// A long text in the data of a quota, and creates that must update this quota.
-pub(super) fn quota_text(context: &Context<'_>) -> Result<String> {
+pub(super) fn quota_text(context: &Context<'_>) -> Result<()> {
     const CREATES: i32 = 200;
     let mut client = Client::connect(context.address, &long_session())?;
     client.create("/counted", b"")?;
@@ -145,12 +124,7 @@ pub(super) fn quota_text(context: &Context<'_>) -> Result<String> {
     let creates: Vec<u8> = (1..=CREATES)
         .flat_map(|xid| packet(xid, 1, &wire::create(&format!("/counted/{xid}"), b"", 0)))
         .collect();
-    let began = Instant::now();
     client.send_raw(&creates);
     client.receive_until(CREATES)?;
-    Ok(format!(
-        "{CREATES} creates below a quota with {} bytes of counts in {:.1?}",
-        text.len(),
-        began.elapsed()
-    ))
+    Ok(())
 }

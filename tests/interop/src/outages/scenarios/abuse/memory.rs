@@ -16,19 +16,18 @@ fn ask(client: &mut Client, op: i32, body: &[u8]) -> Result<i32> {
 }
 
 /// A multiRead that names a node of a million bytes thousands of times.
-pub(super) fn multi_read(context: &Context<'_>) -> Result<String> {
+pub(super) fn multi_read(context: &Context<'_>) -> Result<()> {
     const TIMES: usize = 8_000;
     let mut client = Client::connect(context.address, &long_session())?;
     client.create("/big", &vec![7; BIG])?;
     let body = wire::multi(&vec![(op::GET_DATA, wire::read("/big")); TIMES]);
     let refused = ask(&mut client, 22, &body)?;
     ensure!(refused == BAD_ARGUMENTS, "{refused:?}");
-    context.bystander.await_rounds(50)?;
-    Ok(format!("{TIMES} x {BIG} bytes refused"))
+    context.await_replies(50)
 }
 
 /// A create whose ACL contains the scheme `auth` thousands of times.
-pub(super) fn auth_entries(context: &Context<'_>) -> Result<String> {
+pub(super) fn auth_entries(context: &Context<'_>) -> Result<()> {
     const IDENTITIES: usize = 1_400;
     const ENTRIES: i32 = 50_000;
     let mut client = Client::connect(context.address, &long_session())?;
@@ -44,33 +43,29 @@ pub(super) fn auth_entries(context: &Context<'_>) -> Result<String> {
     }
     let refused = ask(&mut client, 1, &body.int(0).0)?;
     ensure!(refused == BAD_ARGUMENTS, "{refused:?}");
-    context.bystander.await_rounds(50)?;
-    Ok(format!("{ENTRIES} x {IDENTITIES} entries refused"))
+    context.await_replies(50)
 }
 
 /// Clients that send SASL packets and never read the replies.
-pub(super) fn deaf_sasl(context: &Context<'_>) -> Result<String> {
+pub(super) fn deaf_sasl(context: &Context<'_>) -> Result<()> {
     const CLIENTS: usize = 4;
     const BYTES: usize = 96 << 20;
     let one = packet(1, 102, &Encoder::new().buffer(Some(&[])).0);
     let many = one.repeat((1 << 20) / one.len());
     let mut clients = Vec::new();
-    let mut taken = 0;
     for _ in 0..CLIENTS {
         let mut client = Client::connect(context.address, &long_session())?;
         let mut sent = 0;
         while sent < BYTES && client.send_if_taken(&many, Duration::from_secs(1))? {
             sent += many.len();
         }
-        taken += sent;
         clients.push(client);
     }
-    context.bystander.await_rounds(50)?;
-    Ok(format!("{CLIENTS} clients sent {} MB", taken >> 20))
+    context.await_replies(50)
 }
 
 /// Watches on paths of a million bytes.
-pub(super) fn long_watches(context: &Context<'_>) -> Result<String> {
+pub(super) fn long_watches(context: &Context<'_>) -> Result<()> {
     const WATCHES: usize = 1_000;
     let mut client = Client::connect(context.address, &long_session())?;
     let (mut set, mut refused) = (0, 0);
@@ -83,11 +78,11 @@ pub(super) fn long_watches(context: &Context<'_>) -> Result<String> {
         }
     }
     ensure!(set > 10 && refused > 0, "{set} set, {refused} refused");
-    Ok(format!("{set} watches set, {refused} refused"))
+    Ok(())
 }
 
 /// Creates nodes until the server refuses them for lack of memory.
-pub(super) fn full_tree(context: &Context<'_>) -> Result<String> {
+pub(super) fn full_tree(context: &Context<'_>) -> Result<()> {
     let mut client = Client::connect(context.address, &long_session())?;
     let data = vec![7; BIG];
     let node = |number: usize| wire::create(&format!("/n{number}"), &data, 0);
@@ -105,5 +100,5 @@ pub(super) fn full_tree(context: &Context<'_>) -> Result<String> {
     }
     let again = ask(&mut client, 1, &node(made))?;
     ensure!(again == 0, "no room after a deletion: {again:?}");
-    Ok(format!("{made} nodes of {BIG} bytes, then no more"))
+    Ok(())
 }

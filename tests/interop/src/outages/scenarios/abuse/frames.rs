@@ -1,7 +1,5 @@
 //! Packets that are incomplete, have a wrong length, or arrive one byte at a time.
 
-use std::time::Instant;
-
 use anyhow::{Result, ensure};
 
 use super::{Context, long_session};
@@ -28,7 +26,7 @@ fn await_end(client: &mut Client, what: &str) -> Result<()> {
 }
 
 /// An incomplete handshake must time out; an incomplete request may be completed at any time.
-pub(super) fn halves(context: &Context<'_>) -> Result<String> {
+pub(super) fn halves(context: &Context<'_>) -> Result<()> {
     let greeting = Encoder::new()
         .buffer(Some(&ConnectRequest::default().body()))
         .0;
@@ -53,12 +51,10 @@ pub(super) fn halves(context: &Context<'_>) -> Result<String> {
         leaver.send_raw(request.get(..request.len() / 2).unwrap_or_default());
     }
     drop(leavers);
-    context.bystander.await_rounds(100)?;
-    let began = Instant::now();
+    context.await_replies(100)?;
     for stranger in &mut strangers {
         await_end(stranger, "half a handshake")?;
     }
-    let ended = began.elapsed();
     for (guest, request) in guests.iter_mut().zip(&requests) {
         guest.send_raw(request.get(request.len() / 2..).unwrap_or_default());
     }
@@ -66,14 +62,11 @@ pub(super) fn halves(context: &Context<'_>) -> Result<String> {
         let reply = guest.reply_to(7)?;
         ensure!(reply.error == 0, "a request in two halves: {reply:?}");
     }
-    Ok(format!(
-        "{} half handshakes closed after {ended:.1?}, {EACH} half requests completed",
-        2 * EACH
-    ))
+    Ok(())
 }
 
 /// Lengths of 2 GB and negative lengths, for packets and for fields in them.
-pub(super) fn huge_lengths(context: &Context<'_>) -> Result<String> {
+pub(super) fn huge_lengths(context: &Context<'_>) -> Result<()> {
     for length in [i32::MAX, i32::MIN, -1, 1_048_576] {
         let mut lie = length.to_be_bytes().to_vec();
         lie.extend([0; 1024]);
@@ -111,15 +104,11 @@ pub(super) fn huge_lengths(context: &Context<'_>) -> Result<String> {
     for guest in &mut promises {
         guest.send_raw(&promise);
     }
-    context.bystander.await_rounds(100)?;
-    Ok(format!(
-        "{} connections with false lengths, {EACH} with the longest",
-        8 * EACH + inside.len() * EACH
-    ))
+    context.await_replies(100)
 }
 
 /// A handshake, a create and a getData, all sent one byte at a time.
-pub(super) fn byte_by_byte(context: &Context<'_>) -> Result<String> {
+pub(super) fn byte_by_byte(context: &Context<'_>) -> Result<()> {
     let mut clients = Vec::new();
     let mut scripts = Vec::new();
     for index in 0..EACH {
@@ -146,5 +135,5 @@ pub(super) fn byte_by_byte(context: &Context<'_>) -> Result<String> {
             ensure!(reply.error == 0, "single bytes: {reply:?}");
         }
     }
-    Ok(format!("{EACH} connections, {} bytes", length * EACH))
+    Ok(())
 }
