@@ -10,9 +10,9 @@ use anyhow::Result;
 use crate::release::text;
 use crate::root;
 
-/// Cargo's arguments that select the product and its test programs. This program is left out: its
-/// code generator would turn on more features of the others' dependencies.
-pub(crate) const WORKSPACE: &[&str] = &["--workspace", "--exclude=xtask"];
+/// Cargo's arguments that select the product and its test programs. They leave out this program, which
+/// is built already, and the code generator, which would turn on more features of libraries.
+pub(crate) const WORKSPACE: &[&str] = &["--workspace", "--exclude=xtask", "--exclude=codegen"];
 
 /// Which optional parts of `roo` a build contains.
 #[derive(Clone, Copy, Debug)]

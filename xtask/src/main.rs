@@ -7,7 +7,6 @@ mod ci;
 mod cross;
 mod documents;
 mod fuzz;
-mod gen_code;
 mod packages;
 mod public_api;
 mod release;
@@ -61,7 +60,7 @@ fn main() -> ExitCode {
         "ci-step" => ci::step(rest),
         "cross" => cross::run(rest),
         "fix" => fix(),
-        "gen" => gen_code::run(rest),
+        "gen" => generate(rest),
         "tidy" => tidy::run(),
         "interop" => interop(rest),
         "chaos" | "spec" => interop(&arguments),
@@ -121,6 +120,13 @@ pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String> {
     let call = arguments.join(" ");
     ensure!(output.status.success(), "{program} {call}: {errors}");
     Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
+}
+
+/// Runs the code generator.
+pub(crate) fn generate(arguments: &[impl AsRef<str>]) -> Result<()> {
+    let mut call = vec!["run", "--quiet", "--package=codegen", "--"];
+    call.extend(arguments.iter().map(AsRef::as_ref));
+    run("cargo", &call, &[])
 }
 
 fn fix() -> Result<()> {

@@ -115,7 +115,6 @@ fn errors() -> Result<Vec<String>> {
     }
     check_documents(&files, &mut errors);
     documents::check(&files, &mut errors)?;
-    errors.extend(crate::gen_code::stale()?);
     Ok(errors)
 }
 

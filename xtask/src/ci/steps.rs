@@ -150,6 +150,7 @@ pub(super) static STEPS: &[Step] = &[
     })
     .group(Group::Background),
     nightly("release", &[], |_| crate::run("cargo", build::RELEASE, &[])).group(Group::Background),
+    nightly("generated code", &[], |_| crate::generate(&["--check"])).group(Group::Background),
     nightly("specification", TLC, |_| specification()).group(Group::Background),
     nightly("workflows", &[&ACTIONLINT], |_| {
         crate::run("actionlint", &[], &[])
@@ -251,7 +252,8 @@ pub(super) static STEPS: &[Step] = &[
 fn lints(tier: Tier) -> Result<()> {
     let targets = ["clippy", "--workspace", "--all-targets"];
     let strict = ["--", "--deny", "warnings"];
-    let call = [&targets, tier.features().arguments(), &strict].concat();
+    let left_out: &[&str] = tier.choose(&["--exclude=codegen"], &[]);
+    let call = [&targets, left_out, tier.features().arguments(), &strict].concat();
     crate::run("cargo", &call, &[])
 }
 
