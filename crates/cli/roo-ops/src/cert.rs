@@ -39,7 +39,7 @@ use serde_json::json;
 pub struct CertArguments {
     #[command(subcommand)]
     command: Command,
-    /// Directory of the certificates and keys
+    /// Directory of the certificates and keys. If it has no CA, that of `roo init` is used
     #[arg(long, global = true, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
 }
@@ -335,11 +335,11 @@ fn load_authority(dir: &Path) -> Result<Authority> {
         dir
     };
     let (certificate, key) = (dir.join(CA), dir.join(CA_KEY));
-    if !certificate.exists() {
+    if let Some(missing) = [&certificate, &key].into_iter().find(|it| !it.exists()) {
         bail!(Failure::usage(format!(
             "{} doesn't exist; create a CA with roo cert ca, or name its directory with \
              --dir",
-            certificate.display()
+            missing.display()
         )));
     }
     let authority = Authority::from_pem(&read(&certificate)?, &read(&key)?);

@@ -121,9 +121,9 @@ fn check_requested(file: &Path, arguments: &RenewArguments, found: &Description)
     }
     ensure!(
         file.file_name().is_some_and(|it| *it == *file_name(found)),
-        "it belongs to {identity}, which doesn't match the file's name; if you renamed the file, \
-         add --as-{found_kind} with the name that you expect, and otherwise find out who has \
-         replaced it"
+        "it belongs to {identity}, and the file isn't named after that; if you expected this \
+         identity, add --as-{found_kind} with its name, and otherwise find out who has replaced \
+         the file"
     );
     // A pattern such as client-*.pem also matches a file that somebody has planted.
     ensure!(
