@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use roo_testkit::process::Process;
+use roo_testkit::wait::Wait;
 
 use super::steps::{Group, Step, Tier};
 use crate::root;
@@ -133,8 +134,8 @@ impl Runner {
 }
 
 fn wait(mut step: Process, timeout: Duration) -> Result<()> {
-    let status = step.await_end(timeout)?;
-    let status = status.with_context(|| format!("timed out after {timeout:?}"))?;
+    let wait = Wait::at_most(timeout).every_ms(200);
+    let status = wait.until_some("the step ends", || Ok(step.try_wait()?))?;
     ensure!(status.success(), "{status}");
     Ok(())
 }
