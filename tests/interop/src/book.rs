@@ -44,6 +44,9 @@ pub(crate) struct BookArgs {
     /// Run only pages whose name contains this text
     #[arg(long)]
     only: Option<String>,
+    /// Skip the page with this name, such as testing.md
+    #[arg(long)]
+    except: Option<PathBuf>,
     /// Skip pages whose commands use one of these programs
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
@@ -58,6 +61,12 @@ pub(crate) fn run(arguments: &BookArgs) -> Result<()> {
     let mut pages = vec![PathBuf::from("README.md")];
     find_pages(&root().join(BOOK), &mut pages)?;
     pages.retain(|page| page.to_string_lossy().contains(only));
+    pages.retain(|page| {
+        arguments
+            .except
+            .as_ref()
+            .is_none_or(|it| !page.ends_with(it))
+    });
     ensure!(!pages.is_empty(), "no page is called {only}");
     let mut failed = Vec::new();
     for file in &pages {

@@ -173,7 +173,7 @@ pub(super) static STEPS: &[Step] = &[
     step("parity sample", &[&IPROUTE], |_| {
         interop("outages", &["--sample", "--jobs", "4"])
     }),
-    step("book", &[], |_| book_examples()).uses(&[
+    step("book", &[], book_examples).uses(&[
         &JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL, &CURL,
     ]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
@@ -373,8 +373,9 @@ fn clients(tier: Tier) -> Result<()> {
     interop("clients", &["--server", "tls", "--only", &names.join(",")])
 }
 
-/// Tests every page except those that need a missing program.
-fn book_examples() -> Result<()> {
+/// Tests every page except those that need a missing program. The page on testing builds packages, so it
+/// only runs at night.
+fn book_examples(tier: Tier) -> Result<()> {
     let programs: &[(&str, &[&Tool])] = &[
         ("zkCli.sh", APACHE),
         ("zkServer.sh", APACHE),
@@ -389,8 +390,10 @@ fn book_examples() -> Result<()> {
     ];
     let missing = programs.iter().filter(|(_, tools)| !are_installed(tools));
     let names: Vec<&str> = missing.map(|(name, _)| *name).collect();
-    if names.is_empty() {
-        return interop("book", &[]);
+    let names = names.join(",");
+    let mut arguments = tier.choose(vec!["--except", "testing.md"], Vec::new());
+    if !names.is_empty() {
+        arguments.extend(["--without", &names]);
     }
-    interop("book", &["--without", &names.join(",")])
+    interop("book", &arguments)
 }
