@@ -24,7 +24,6 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::Compression;
 use roo_store::history::HistoryReader;
-use roo_store::log::filler::LogFiller;
 use roo_store::log::writer::LogOptions;
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
@@ -133,8 +132,8 @@ pub struct Storage {
     pub host: SimHost,
     /// `None` while the process is down.
     worker: Option<StorageWorker>,
-    /// Takes a step after each sync, in some seeds.
-    filler: Option<LogFiller>,
+    /// Whether zeros are written ahead of the records, as in some seeds.
+    prefills: bool,
     /// The jobs that wait for the worker.
     pub jobs: VecDeque<Job>,
     /// The work that waits for [`SNAPSHOT_LANE`] and [`READ_LANE`].
@@ -173,7 +172,7 @@ impl Storage {
                 installed: None,
             },
             worker: None,
-            filler: None,
+            prefills: false,
             jobs: VecDeque::new(),
             queues: Default::default(),
             busy: Default::default(),
@@ -251,11 +250,7 @@ impl Storage {
         node.create_database(|| {
             self.write_snapshot(Zxid::ZERO, &snapshot_body(Zxid::ZERO, &[], &self.initial))
         })?;
-        self.filler = worker
-            .store()
-            .log()
-            .filler()
-            .filter(|_| options.seed.is_multiple_of(3));
+        self.prefills = options.seed.is_multiple_of(3);
         self.worker = Some(worker);
         self.host.cluster_id = Some(Arc::clone(&node.cluster_id));
         self.host.durable_log = node.durable_log();
@@ -362,10 +357,8 @@ impl Storage {
         match work {
             Work::Sync(batch) => {
                 worker.sync(host)?;
-                if let Some(filler) = &mut self.filler
-                    && filler.fill(4096, 8192).is_err()
-                {
-                    filler.discard();
+                if self.prefills && worker.store().log().needs_prefill(0) {
+                    worker.store().prefill_log(8192)?;
                 }
                 self.unwritten_bytes -= batch.bytes;
                 done.push(durable(batch.last));

@@ -84,8 +84,7 @@ impl SnapshotSchedule {
     fn start_interval(&mut self) {
         self.count = 0;
         self.bytes = 0;
-        // A log is filled with zeros for the longest interval, so a shorter one wastes some. An operator's
-        // `snapCount` varies as in Apache ZooKeeper.
+        // An operator's `snapCount` varies as in Apache ZooKeeper. The default varies less, to save snapshots.
         let (shortest, spread) = match self.snapshot_bytes {
             0 => (self.count_limit / 2, self.count_limit / 2),
             _ => (

@@ -466,7 +466,7 @@ impl Starter {
         let (words, word_inbox) = mpsc::sync_channel(FOUR_LETTER_QUEUE);
         let (calls, call_inbox) = mpsc::sync_channel(ADMIN_QUEUE);
         let io_threads = self.io_threads(ports, polls, &(words, calls))?;
-        let storage_thread = self.spawn_storage(&storage, &mut threads)?;
+        let storage_thread = Self::spawn_storage(&storage)?;
         let slices = peers.as_ref().map(|peers| Arc::clone(&peers.inbox.slices));
 
         let history = self.spawn_log_readers(links.as_ref(), &storage, &mut threads)?;
@@ -641,14 +641,7 @@ impl Starter {
         host
     }
 
-    fn spawn_storage(
-        &self,
-        storage: &Arc<Storage>,
-        threads: &mut Vec<JoinHandle<()>>,
-    ) -> io::Result<JoinHandle<()>> {
-        if let Some(filler) = storage.filler().filter(|_| self.node.has_disk_space) {
-            threads.push(spawn("filler", filler)?);
-        }
+    fn spawn_storage(storage: &Arc<Storage>) -> io::Result<JoinHandle<()>> {
         let storage = Arc::clone(storage);
         spawn("storage", move || {
             let _guard = ExitOnPanic("storage");

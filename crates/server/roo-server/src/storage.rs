@@ -2,7 +2,7 @@
 //! snapshots.
 //!
 //! - [`loading`][]: loads the state
-//! - `storage_thread`: writes the log, and `filler_thread` prepares its next file
+//! - `storage_thread`: writes the log, and with `prefill` the zeros ahead of its records
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
 //! - `snapshot_sender`: sends snapshots to learners; both read them through `snapshot_slices`
 //! - `host`: connects the storage worker of `roo-node` to the rest of the server
@@ -12,9 +12,9 @@
 
 pub(crate) mod backup;
 pub mod disk_space;
-mod filler_thread;
 pub(crate) mod host;
 pub mod loading;
+mod prefill;
 pub(crate) mod purge;
 
 pub(crate) mod scrub_thread;

@@ -10,7 +10,6 @@
 //! payloads look different: see [`crate::encryption`].
 
 pub mod append_file;
-pub mod filler;
 pub mod reader;
 pub mod record;
 pub(crate) mod sealing;

@@ -226,6 +226,14 @@ impl Store {
         Ok(())
     }
 
+    /// See [`LogWriter::prefill`].
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn prefill_log(&mut self, bytes: u64) -> Result<(), StoreError> {
+        self.log.prefill(bytes)
+    }
+
     /// The log's writer.
     #[must_use]
     pub const fn log(&self) -> &LogWriter {

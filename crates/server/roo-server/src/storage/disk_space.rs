@@ -90,15 +90,6 @@ pub struct SnapshotTooLarge {
     pub free: u64,
 }
 
-/// Whether a disk can spare `bytes` more for files that the server can do without. They must leave
-/// room for the log and two snapshots.
-pub(crate) fn can_spare(disk: &dyn Disk, dir: &Path, bytes: u64, snapshot_bytes: u64) -> bool {
-    let reserve =
-        |space: Space| (space.total / 2).clamp(256 << 20, 1536 << 20) + 2 * snapshot_bytes;
-    disk.space(dir)
-        .is_ok_and(|space| space.is_none_or(|it| it.free >= reserve(it) + bytes))
-}
-
 /// Checks whether a snapshot of this uncompressed size fits on the disk and leaves space for the
 /// log.
 ///

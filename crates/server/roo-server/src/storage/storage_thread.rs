@@ -25,8 +25,8 @@ use roo_telemetry::stats::in_ms;
 
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
-use crate::storage::filler_thread::{self, Pacer};
 use crate::storage::host::{ServerHost, SnapshotSlices, or_abort};
+use crate::storage::prefill::Prefiller;
 
 /// The maximum number of records that the replica thread writes and syncs itself while the storage
 /// thread is idle.
@@ -133,19 +133,6 @@ impl Storage {
         result
     }
 
-    /// The work of the thread that fills the next log, if one is needed. It ends after the storage thread.
-    pub(crate) fn filler(&self) -> Option<impl FnOnce() + use<>> {
-        let mut syncer = self.syncer.lock();
-        let is_needed = syncer.worker.keeps_log() && !syncer.shared.config.lock().is_temporary;
-        let filler = syncer.worker.store().log().filler().filter(|_| is_needed)?;
-        let (shared, (pacer, pieces)) = (
-            Arc::clone(&syncer.shared),
-            Pacer::new(syncer.shared.config.lock().is_snap_count_configured),
-        );
-        syncer.pacer = Some(pacer);
-        Some(move || filler_thread::run(&shared, filler, &pieces))
-    }
-
     /// Stops the storage thread after it has synced all records.
     pub(crate) fn stop(&self) {
         self.enqueue(&mut vec![StorageInput::Stop]);
@@ -184,7 +171,6 @@ impl Storage {
             }
             let count = batch.len();
             if self.work(&mut syncer, &mut batch).is_break() {
-                syncer.pacer = None;
                 return;
             }
             drop(syncer);
@@ -225,7 +211,8 @@ struct LogSyncer {
     warning_threshold: Duration,
     /// How long it takes to write and sync a group.
     sync_time: RecentMedian,
-    pacer: Option<Pacer>,
+    /// `None` for a temporary server, which doesn't sync.
+    prefiller: Option<Prefiller>,
     /// How long it last took to make an epoch durable, which is one sync.
     epoch_sync_time: Duration,
     unwritten_bytes: Arc<AtomicUsize>,
@@ -245,7 +232,7 @@ impl LogSyncer {
             group_commit: config.group_commit,
             warning_threshold: Duration::from_millis(config.fsync_warning_threshold_ms),
             sync_time: RecentMedian::default(),
-            pacer: None,
+            prefiller: (!config.is_temporary).then(|| Prefiller::new(Instant::now())),
             epoch_sync_time: Duration::ZERO,
             unwritten_bytes: Arc::default(),
             is_quick: true,
@@ -374,12 +361,13 @@ impl LogSyncer {
         }
         let event = Event::LogDurable { upto: last };
         self.shared.inbox.push(Input::Event(event));
-        if let Some(pacer) = &mut self.pacer {
-            pacer.on_sync(
-                batch,
-                began.elapsed(),
-                self.worker.store().log().has_filled_space(0),
-            );
+        if let Some(prefiller) = &mut self.prefiller {
+            let spare_bytes = || {
+                let space = self.shared.disk.space(&self.shared.dir.logs).ok().flatten();
+                space.map_or(u64::MAX, |it| it.free / 16)
+            };
+            let written = prefiller.on_sync(self.worker.store(), batch, began, spare_bytes);
+            or_abort(written.map_err(Into::into));
         }
     }
 

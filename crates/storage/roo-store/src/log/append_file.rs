@@ -5,6 +5,7 @@
 //! took 98 us of CPU with the page cache and 79 us without.
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 use crate::aligned_buffer::AlignedBuffer;
@@ -96,22 +97,27 @@ impl AppendFile {
         Ok(())
     }
 
-    /// Appends about `len` zeros in one direct write. The file must contain nothing else.
-    pub(super) fn append_zeros(&mut self, len: usize) -> io::Result<()> {
-        let blocks = self.direct.as_mut().ok_or(io::ErrorKind::Unsupported)?;
-        blocks.reserve(0, len);
-        let zeros = blocks.buffer.bytes();
-        let zeros = zeros
-            .get(..len.next_multiple_of(blocks.block_size))
-            .unwrap_or(zeros);
-        self.file.write_at(self.end, zeros)?;
-        self.end += zeros.len() as u64;
-        Ok(())
+    /// Whether writes bypass the page cache.
+    pub(super) const fn is_direct(&self) -> bool {
+        self.direct.is_some()
     }
 
-    /// Makes the next append overwrite the beginning, and returns the length so far.
-    pub(super) fn rewind(&mut self) -> u64 {
-        std::mem::take(&mut self.end)
+    /// Writes zeros to the blocks that lie within `range` and after the appended bytes, and returns where
+    /// they end. Does nothing without direct I/O: such file systems may keep the zeros in memory, or never
+    /// overwrite a block.
+    pub(super) fn write_zeros(&mut self, range: Range<u64>) -> io::Result<Option<u64>> {
+        let Some(blocks) = &self.direct else {
+            return Ok(None);
+        };
+        let block = blocks.block_size as u64;
+        let begin = range.start.max(self.end).next_multiple_of(block);
+        let end = range.end / block * block;
+        let Ok(len @ 1..) = usize::try_from(end.saturating_sub(begin)) else {
+            return Ok(None);
+        };
+        let zeros = AlignedBuffer::new(len, ALIGNMENT);
+        self.file.write_at(begin, zeros.bytes())?;
+        Ok(Some(end))
     }
 
     /// Extends the file with zeros, or removes zeros after the end.

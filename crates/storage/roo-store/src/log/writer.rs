@@ -13,7 +13,6 @@ use crate::encryption::FileCipher;
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, log_name};
 use crate::log::append_file::AppendFile;
-use crate::log::filler::{LogFiller, NextLog};
 use crate::log::sealing::{begin_log, seal_records};
 use crate::log::truncate::truncate;
 use crate::replaced_files::ReplacedDir;
@@ -61,7 +60,7 @@ struct OpenLog {
     file: AppendFile,
     cipher: Option<FileCipher>,
     size: u64,
-    /// How many bytes a [`LogFiller`] has written.
+    /// The offset up to which [`LogWriter::prefill`] has written zeros.
     filled: u64,
     /// The zxid of the first record, while the file's directory entry hasn't been synced yet.
     first_zxid_if_new: Option<Zxid>,
@@ -94,10 +93,6 @@ pub struct LogWriter {
     /// it.
     new_log: Option<Zxid>,
     failed: Option<StoreError>,
-    next: Arc<NextLog>,
-    /// Whether a full log may be ended for a filled one. That happens once between two snapshots, because
-    /// cleanup scripts for Apache ZooKeeper often keep only the newest three logs.
-    may_roll_early: bool,
 }
 
 impl std::fmt::Debug for LogWriter {
@@ -113,8 +108,6 @@ impl LogWriter {
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, options: LogOptions) -> Self {
         Self {
-            next: Arc::new(NextLog::new(&dir)),
-            may_roll_early: true,
             disk,
             dir,
             options,
@@ -158,14 +151,6 @@ impl LogWriter {
     }
 
     fn write(&mut self, first: Zxid, records: &[u8]) -> Result<(), StoreError> {
-        if self.may_roll_early
-            && self.open.is_some()
-            && !self.has_filled_space(records.len())
-            && self.next.is_ready()
-        {
-            self.roll();
-            self.may_roll_early = false;
-        }
         let mut log = match self.open.take() {
             Some(log) => log,
             None => {
@@ -216,17 +201,11 @@ impl LogWriter {
         };
         let disk = self.disk.as_ref();
         let (header, cipher) = begin_log(disk, first).at("encrypt", &path)?;
-        let (file, filled) = match self.take_filled(&path, &header) {
-            Some(filled) => filled,
-            None => (
-                AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header)
-                    .at("create", &path)?,
-                0,
-            ),
-        };
-        let size = file.end().max(filled);
+        let file =
+            AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header).at("create", &path)?;
+        let size = file.end();
         Ok(OpenLog {
-            filled,
+            filled: 0,
             path,
             file,
             cipher,
@@ -235,37 +214,45 @@ impl LogWriter {
         })
     }
 
-    /// Turns the filled file into the log at `path`, and returns it with its size. `None` if there is
-    /// none, or if it can't be used, for example because somebody has removed it.
-    fn take_filled(&self, path: &Path, header: &[u8]) -> Option<(AppendFile, u64)> {
-        let mut filled = self.next.is_ready().then(|| self.next.lock())?;
-        let mut file = filled.take()?;
-        let size = file.rewind();
-        // The header comes first, because Apache's server refuses a log of zeros.
-        file.append(header).ok()?;
-        self.disk.rename(&self.next.path, path).ok()?;
-        Some((file, size))
-    }
-
-    /// Returns the filler for the next logs, unless the options make it useless. Only one may exist.
-    #[must_use]
-    pub fn filler(&self) -> Option<LogFiller> {
-        self.options.uses_direct_io().then(|| LogFiller {
-            disk: Arc::clone(&self.disk),
-            next: Arc::clone(&self.next),
-            unfinished: None,
+    /// Writes up to `bytes` more zeros ahead of the records (ADR 0047). A sync of records in a hole also
+    /// waits for the file system's journal, and a sync of records that overwrite zeros doesn't.
+    ///
+    /// # Errors
+    /// If the disk fails in another way than by being full, and on every later call.
+    pub fn prefill(&mut self, bytes: u64) -> Result<(), StoreError> {
+        self.run_unless_failed(|this| {
+            let Some(log) = &mut this.open else {
+                return Ok(());
+            };
+            let begin = log.filled.max(log.file.end());
+            let end = match this.options.size_limit {
+                0 => begin + bytes,
+                limit => limit.min(begin + bytes),
+            };
+            log.filled = match log.file.write_zeros(begin..end).at("write", &log.path) {
+                // No record is affected, and the next ones may still fit. Skip this range.
+                Err(error) if error.is_full() => end,
+                written => written?.unwrap_or(log.filled),
+            };
+            log.size = log.size.max(log.filled);
+            Ok(())
         })
     }
 
-    /// Whether the next `bytes` would overwrite a filler's zeros.
+    /// Whether [`Self::prefill`] would speed up the sync of the next `bytes`.
     #[must_use]
-    pub fn has_filled_space(&self, bytes: usize) -> bool {
+    pub fn needs_prefill(&self, bytes: usize) -> bool {
+        self.open.as_ref().is_some_and(|log| log.file.is_direct()) && !self.has_filled_space(bytes)
+    }
+
+    /// Whether the next `bytes` would overwrite the zeros of [`Self::prefill`].
+    pub(crate) fn has_filled_space(&self, bytes: usize) -> bool {
         self.open
             .as_ref()
             .is_some_and(|log| log.file.end() + bytes as u64 + PADDING_MARGIN < log.filled)
     }
 
-    /// Frees the filler's unused zeros, which every reader of the file would have to check.
+    /// Frees the unused zeros, which every reader of the file would have to check.
     pub(crate) fn trim(&mut self) -> Result<(), StoreError> {
         if self.has_filled_space(0)
             && let Some(log) = &mut self.open
@@ -355,7 +342,6 @@ impl LogWriter {
 
     /// Ends the current file; the next record opens a new one.
     pub fn roll(&mut self) {
-        self.may_roll_early = true;
         self.rolled = self.open.take().or(self.rolled.take());
     }
 }

@@ -498,12 +498,10 @@ fn a_crash_at_any_step_of_using_filled_logs_loses_nothing_and_raises_no_doubt() 
         let work = |disk: &Arc<dyn Disk>, promised: &mut Zxid| {
             let mut server = Server::start(disk, member)?;
             server.adopt(1)?;
-            let mut filler = server.store.log().filler().unwrap();
             for batch in zxids(1, 1..=60).chunks(12) {
                 server.write(batch)?;
                 *promised = server.store.last();
-                // After an error, the next write fails too.
-                let _ = filler.fill(16 << 10, 16 << 10);
+                server.store.prefill_log(16 << 10)?;
                 if batch[0].counter() == 25 {
                     server.store.roll()?;
                 }
@@ -525,14 +523,8 @@ fn any_sectors_of_a_large_batch_may_reach_a_filled_log() {
     for seed in 1..200_usize {
         let disk = member_disk();
         let mut server = intact(&disk);
-        server
-            .store
-            .log()
-            .filler()
-            .unwrap()
-            .fill(1 << 17, 1 << 17)
-            .unwrap();
         server.write(&zxids(2, 11..=13)).unwrap();
+        server.store.prefill_log(1 << 17).unwrap();
         zxids(2, 14..=200)
             .into_iter()
             .for_each(|zxid| server.append(zxid, seed));
@@ -550,41 +542,30 @@ fn any_sectors_of_a_large_batch_may_reach_a_filled_log() {
 }
 
 #[test]
-fn filled_files_add_one_log_between_two_snapshots_and_may_be_removed() {
-    for is_removed in [false, true] {
-        let disk = SimDisk::new();
-        let mut server = Server::on(&disk, STANDALONE);
-        let mut filler = server.store.log().filler().unwrap();
-        for zxid in zxids(0, 1..=100) {
-            server.write(&[zxid]).unwrap();
-            filler.fill(8192, 8192).unwrap();
-            if is_removed {
-                disk.replace(&path("roo-tmp-next"), None);
-            }
-        }
-        assert_eq!(
-            crate::file_name::list_logs(&disk, &path("")).unwrap().len(),
-            2
-        );
-        assert_eq!(
-            Server::on(&disk.after_kill(), STANDALONE).history,
-            server.history
-        );
+fn zeros_overwrite_no_record_and_add_no_log() {
+    let disk = SimDisk::new();
+    let mut server = Server::on(&disk, STANDALONE);
+    for (bytes, zxid) in (0..).step_by(50).zip(zxids(0, 1..=100)) {
+        server.write(&[zxid]).unwrap();
+        server.store.prefill_log(bytes).unwrap();
     }
+    assert!(server.store.log().has_filled_space(0));
+    assert_eq!(
+        crate::file_name::list_logs(&disk, &path("")).unwrap().len(),
+        1
+    );
+    assert_eq!(
+        Server::on(&disk.after_kill(), STANDALONE).history,
+        server.history
+    );
 }
 
 #[test]
 fn a_snapshot_ends_a_filled_log_too_so_that_a_start_does_not_need_it() {
     let disk = SimDisk::new();
     let mut server = Server::on(&disk, STANDALONE);
-    server
-        .store
-        .log()
-        .filler()
-        .unwrap()
-        .fill(1 << 17, 1 << 17)
-        .unwrap();
     server.write(&zxids(0, 1..=2)).unwrap();
+    server.store.prefill_log(1 << 17).unwrap();
     server.store.roll().unwrap();
     server.snapshot(Zxid(2)).unwrap();
     assert!(crate::file_name::list_logs(&disk, &path("")).unwrap()[0].len < 8192);
