@@ -208,6 +208,8 @@ tests:
     input_series:
       - series: 'roo_disk_free_bytes{instance="zk1", directory="dataLogDir"}'
         values: '50x10 9x10'
+      - series: 'roo_disk_shortage_bytes{instance="zk1", directory="dataLogDir"}'
+        values: '0x10 2097152x10'
       - series: 'roo_disk_size_bytes{instance="zk1", directory="dataLogDir"}'
         values: '100x20'
       - series: 'fsynctime_sum{instance="zk1"}'
@@ -219,6 +221,15 @@ tests:
       - series: 'snapshot_error_count{instance="zk1"}'
         values: '0x5 1x15'
     alert_rule_test:
+      - alertname: RooKeeperDiskTooSmall
+        eval_time: 9m
+      - alertname: RooKeeperDiskTooSmall
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1, directory: dataLogDir}
+            exp_annotations:
+              summary: The disk of dataLogDir on zk1 needs 2MiB more, or the server will remove snapshots and logs that it should keep.
+              runbook: operations/alerts.html#rookeeperdisktoosmall
       - alertname: RooKeeperDiskAlmostFull
         eval_time: 9m
       - alertname: RooKeeperDiskAlmostFull

@@ -151,6 +151,8 @@ pub struct Latency {
 pub struct Disk {
     pub free_bytes: u64,
     pub total_bytes: u64,
+    /// How much more space the server needs to keep its snapshots and logs.
+    pub shortage_bytes: u64,
 }
 
 /// The memory of the znodes and their ACLs, and their share of `memoryLimitBytes`.

@@ -102,6 +102,8 @@ pub enum Event {
         /// Whether the file is complete.
         is_written: bool,
     },
+    /// The free space for the log has changed.
+    LogLimitsChanged(LogLimits),
     /// An event for Zab, about links, elections or files.
     Zab(roo_zab::Event),
     /// A learner has sent a message to this leader.
@@ -118,4 +120,21 @@ pub struct ReadIndexRequest {
     /// The number of the request, counted from 1 for each thread, so that a late answer isn't taken
     /// for the answer to a newer request.
     pub number: u64,
+}
+
+/// How many bytes the disk has room for between two snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogLimits {
+    /// Beyond this, a large tree no longer delays a snapshot that `snapCount` asks for.
+    pub soft_bytes: u64,
+    /// Beyond this, a snapshot is due whatever the settings say. It's at least `soft_bytes`.
+    pub hard_bytes: u64,
+}
+
+impl LogLimits {
+    /// The limits for a disk of unknown size.
+    pub const NONE: Self = Self {
+        soft_bytes: u64::MAX,
+        hard_bytes: u64::MAX,
+    };
 }

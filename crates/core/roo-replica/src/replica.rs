@@ -388,6 +388,7 @@ impl Replica {
                     self.server.take_snapshot();
                 }
             }
+            Event::LogLimitsChanged(limits) => server.snapshotting.log_limits = limits,
             Event::Zab(event) => {
                 if matches!(event, roo_zab::Event::SnapshotInstalled { .. }) {
                     server.digests.on_installed();

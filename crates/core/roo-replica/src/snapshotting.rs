@@ -2,6 +2,8 @@
 //! random, so that the servers of an ensemble don't all take their snapshots at the same time.
 //! Java: `SyncRequestProcessor.shouldSnapshot`.
 
+use crate::event::LogLimits;
+
 /// A snapshot is due when a start would need this many logs. Each restart adds a log, and cleanup
 /// scripts for Apache ZooKeeper, which takes a snapshot at every start, often keep only three.
 const MAX_LOGS: usize = 3;
@@ -11,6 +13,7 @@ const MAX_LOGS: usize = 3;
 pub(crate) struct SnapshotSchedule {
     count_limit: u64,
     bytes_limit: u64,
+    pub(crate) log_limits: LogLimits,
     random: fastrand::Rng,
     /// The number of records in this interval.
     count: u64,
@@ -49,6 +52,7 @@ impl SnapshotSchedule {
         let mut this = Self {
             count_limit: count_limit.max(2),
             bytes_limit,
+            log_limits: LogLimits::NONE,
             random: fastrand::Rng::with_seed(seed),
             count: 0,
             bytes: 0,
@@ -106,8 +110,9 @@ impl SnapshotSchedule {
         self.has_new_log = true;
         self.count += count as u64;
         self.bytes += bytes as u64;
-        let due =
-            self.count > self.count_due || (self.bytes_limit > 0 && self.bytes > self.bytes_due);
+        let due = self.count > self.count_due
+            || (self.bytes_limit > 0 && self.bytes > self.bytes_due)
+            || self.bytes > self.with_jitter(self.log_limits.hard_bytes);
         if due {
             self.logged += self.bytes;
             self.start_interval();
@@ -146,11 +151,16 @@ impl SnapshotSchedule {
     }
 
     /// Whether the log has grown as large as a snapshot, so that snapshots at most double the bytes
-    /// that go to the disk. Up to a quarter more keeps the servers from taking theirs together.
+    /// that go to the disk, or as large as the disk can afford.
     // Compat: C-349 Apache ZooKeeper's interval doesn't depend on the size of the tree.
-    pub(crate) const fn is_worthwhile(&self) -> bool {
-        self.logged >= self.snapshot_bytes + self.snapshot_bytes / 4 * (self.jitter % 100) / 100
+    pub(crate) fn is_worthwhile(&self) -> bool {
+        self.logged >= self.with_jitter(self.snapshot_bytes.min(self.log_limits.soft_bytes))
             || (self.bytes_limit > 0 && self.logged > self.bytes_limit / 2)
+    }
+
+    /// Adds up to a quarter, which keeps the servers from taking their snapshots together.
+    const fn with_jitter(&self, bytes: u64) -> u64 {
+        bytes.saturating_add((bytes / 4).saturating_mul(self.jitter % 100) / 100)
     }
 
     /// Returns whether a snapshot can start now, and marks it as running.
@@ -254,6 +264,21 @@ mod tests {
             assert!(schedule.try_start());
             assert!(!schedule.has_too_many_logs());
         }
+    }
+
+    #[test]
+    fn a_small_disk_first_ends_the_wait_of_a_large_tree_and_then_overrides_the_count() {
+        let records = |soft_bytes, hard_bytes| {
+            let mut schedule = of_a_large_tree();
+            schedule.log_limits = LogLimits {
+                soft_bytes,
+                hard_bytes,
+            };
+            records_until_snapshot(&mut schedule)
+        };
+        assert!((1_000..1_400).contains(&records(1_000, 2_000)));
+        assert!((50..=101).contains(&records(10, u64::MAX)));
+        assert!((20..=26).contains(&records(10, 20)));
     }
 
     #[test]

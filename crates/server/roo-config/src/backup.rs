@@ -36,7 +36,7 @@ settings! {
         "backup.retention" => retention: Retention = Retention::default(),
             |text, _| text.parse(), "24h:hourly,30d:daily";
         /// Bytes of old logs that the server keeps because they aren't saved yet. Beyond that, or
-        /// with less than a tenth of the disk free, it removes them, and the backup has a gap.
+        /// if the disk is almost full, it removes them, and the backup has a gap.
         "backup.maxUnsavedBytes" => max_unsaved_bytes: u64 = 4294967296, limit;
     }
 }

@@ -204,6 +204,10 @@ export default {
 
   // Findings: resources
   '{servers}: the {kind} disk has {percent} % free ({text})': '{servers}：{kind}磁盘剩余 {percent}%（{text}）',
+  '{servers}: the {kind} disk needs {size} {unit} more than the {text} that are free':
+    '{servers}：{kind}磁盘剩余 {text}，还需要 {size} {unit}',
+  'the server will keep fewer snapshots and logs, or stop if it may not remove any':
+    '服务器将减少保留的快照和日志；如果不允许删除，服务器将停止',
   log: '日志',
   snapshot: '快照',
   "a server can't accept writes once its disk is full": '磁盘写满后，服务器将无法接受写入',

@@ -4,10 +4,15 @@ use std::path::Path;
 
 use roo_base::java_text::file_timestamp;
 use roo_proto::ids::WallTime;
+use roo_replica::event::LogLimits;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
+use roo_store::error::StoreError;
+use roo_store::file_name::{SnapshotFile, list_snapshots};
 use roo_store::obsolete_files;
 use roo_store::replaced_files::{self, ReplacedFiles, lost_names};
+use roo_store::retention::{self, Exemptions, PurgeReport, UnsavedLogs};
+use roo_store::space::{Volume, Volumes};
 
 /// How long files replaced by a leader's history are kept even on a full disk, so that operators
 /// have time to notice missing data.
@@ -21,6 +26,67 @@ pub struct PurgePolicy {
     /// Whether the operator has set an autopurge key. If not, the files that the server found at its
     /// first start are never removed.
     pub is_configured: bool,
+}
+
+/// Even on a nearly full disk, the log may grow by this much between two snapshots.
+const MIN_LOG_BYTES: u64 = 1 << 20;
+
+/// How far the log may grow between two snapshots. Both limits are fractions of the free space, so the
+/// logs get shorter as the disk fills, until a purge removes as much as is added.
+#[must_use]
+pub fn log_limits(volumes: &Volumes, policy: Option<PurgePolicy>) -> LogLimits {
+    let headroom = volumes.logs.headroom();
+    let retain = policy.map_or(retention::MIN_RETAINED, |it| it.retain) as u64;
+    // An additional snapshot only frees space if it fits, and if a purge follows.
+    let frees_space = policy.is_some() && volumes.snapshots.fits_snapshot();
+    LogLimits {
+        soft_bytes: headroom / (2 * (retain + 1)),
+        hard_bytes: if frees_space {
+            (headroom / 4).max(MIN_LOG_BYTES)
+        } else {
+            u64::MAX
+        },
+    }
+}
+
+/// Files of less than this size in total aren't given up, because they wouldn't keep a server running.
+const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
+
+/// Removes files that a purge would keep, oldest first, until no volume is critical: first the logs that
+/// only the backup needs, and then one generation after the other, that is, a snapshot and its logs.
+///
+/// A restart needs the newest snapshot and the logs after it, so those always stay. Older generations
+/// only go if `is_intact` confirms that snapshot.
+///
+/// # Errors
+/// If a file can't be read or removed.
+pub fn purge_retained(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    retain: usize,
+    mut exemptions: Exemptions,
+    measure: impl Fn() -> Result<Volumes, StoreError>,
+    mut is_intact: impl FnMut(&SnapshotFile) -> bool,
+) -> Result<PurgeReport, StoreError> {
+    let needs_space = |it: &Volume| it.is_critical() && it.used() >= MIN_RECLAIMED_BYTES;
+    let snapshots = list_snapshots(disk, &dir.snapshots)?;
+    let retained = retention::newest_complete(disk, &snapshots, retain)?;
+    let mut report = PurgeReport::default();
+    for count in (1..=retained.len()).rev() {
+        let volumes = measure()?;
+        if !volumes.any(needs_space) || (count < retained.len() && !is_intact(retained[0])) {
+            break;
+        }
+        if needs_space(&volumes.logs) {
+            exemptions.unsaved = exemptions
+                .unsaved
+                .map(|it| UnsavedLogs { max_bytes: 0, ..it });
+        }
+        let purged = retention::purge(disk, dir, count, exemptions)?;
+        report.files.extend(purged.files);
+        report.unsaved += purged.unsaved;
+    }
+    Ok(report)
 }
 
 /// Removes the directories that only version 0.4.0 used. A failure doesn't stop the start.
@@ -67,5 +133,84 @@ pub fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk, messa
     };
     if let Err(error) = replaced_files.remove_older(disk, log) {
         tracing::warn!(%error, "cannot remove files that were put aside earlier");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roo_proto::ids::Zxid;
+    use roo_store::disk::Space;
+    use roo_store::file_name::{Compression, list_logs};
+    use roo_store::sim_disk::SimDisk;
+    use roo_store::space::SnapshotPlan;
+
+    use super::*;
+
+    /// Purges the logs 1 to 5 of 1 MiB each, and the snapshots 3 to 5. The disk has `mib` for logs, and
+    /// the backup has saved nothing. Returns the remaining logs and the number of snapshots.
+    fn purge(mib: u64, is_intact: bool) -> (Vec<i64>, usize) {
+        let (disk, root) = (SimDisk::new(), Path::new("/d"));
+        let dir = DataDir::open(&disk, root, root, true).unwrap();
+        for zxid in 1..=5 {
+            disk.replace(
+                &dir.logs.join(format!("log.{zxid}")),
+                Some(&vec![0; 1 << 20]),
+            );
+        }
+        for zxid in 3..=5 {
+            disk.replace(
+                &dir.snapshots.join(format!("snapshot.{zxid}.gz")),
+                Some(&[0x1f, 0x8b]),
+            );
+        }
+        let logs = || {
+            Vec::from_iter(
+                list_logs(&disk, &dir.logs)
+                    .unwrap()
+                    .iter()
+                    .map(|it| it.zxid.0),
+            )
+        };
+        let measure = || {
+            let free = mib.saturating_sub(logs().len() as u64) << 20;
+            disk.set_space(Space {
+                free,
+                total: 1 << 40,
+                device: 0,
+            });
+            Volumes::measure(
+                &disk,
+                &dir,
+                SnapshotPlan {
+                    bytes: 2,
+                    compression: Compression::Plain,
+                    retain: 3,
+                },
+            )
+        };
+        let unsaved = Some(UnsavedLogs {
+            after: Zxid::ZERO,
+            max_bytes: u64::MAX,
+        });
+        let exemptions = Exemptions {
+            upto: None,
+            unsaved,
+        };
+        let report = purge_retained(&disk, &dir, 3, exemptions, measure, |_| is_intact).unwrap();
+        assert_eq!(report.unsaved, 5 - logs().len());
+        (logs(), list_snapshots(&disk, &dir.snapshots).unwrap().len())
+    }
+
+    #[test]
+    fn only_as_many_generations_go_as_necessary_and_never_the_newest() {
+        assert_eq!(purge(6, true), (vec![1, 2, 3, 4, 5], 3));
+        assert_eq!(purge(5, true), (vec![3, 4, 5], 3));
+        assert_eq!(purge(3, true), (vec![4, 5], 2));
+        assert_eq!(purge(0, true), (vec![5], 1));
+    }
+
+    #[test]
+    fn all_generations_stay_if_the_newest_snapshot_is_damaged() {
+        assert_eq!(purge(0, false), (vec![3, 4, 5], 3));
     }
 }

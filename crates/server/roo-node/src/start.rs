@@ -24,12 +24,11 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::log_location;
 use roo_store::recovery::{self, Loader, OpenReport, PlanInputs, StartPlan};
-use roo_store::retention::{self, Exemptions};
 use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
-use crate::cleanup::{log_lost_writes, log_replaced_files, make_room, remove_obsolete_files};
+use crate::cleanup::{log_lost_writes, log_replaced_files, remove_obsolete_files};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;
@@ -259,7 +258,11 @@ impl LoadedNode {
     /// If the disk fails in another way than by being full.
     pub fn finish(self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
         remove_obsolete_files(self.disk.as_ref(), &self.dir);
-        let has_disk_space = self.make_disk_space()?;
+        let has_disk_space = data_dir::has_disk_space(
+            self.disk.as_ref(),
+            &self.dir.logs,
+            self.config.min_free_bytes,
+        )?;
         let Self {
             disk,
             dir,
@@ -298,32 +301,6 @@ impl LoadedNode {
             has_disk_space,
         };
         Ok((node, worker))
-    }
-
-    /// Returns whether the disk has room for the first writes, after removing old files if necessary.
-    fn make_disk_space(&self) -> Result<bool, StoreError> {
-        let (dir, config) = (&self.dir, &self.config);
-        let (disk, now) = (self.disk.as_ref(), self.environment.now);
-        let has_disk_space = || data_dir::has_disk_space(disk, &dir.logs, config.min_free_bytes);
-        if has_disk_space()? {
-            return Ok(true);
-        }
-        if let Some(purge) = config.purge {
-            let exemptions = Exemptions {
-                upto: cluster_id::purge_exempt_upto(
-                    &self.store.meta().get(),
-                    purge.is_configured,
-                    now,
-                ),
-                ..Exemptions::default()
-            };
-            retention::purge(disk, dir, purge.retain, exemptions)?;
-            if has_disk_space()? {
-                return Ok(true);
-            }
-        }
-        make_room(disk, dir, now);
-        has_disk_space()
     }
 }
 

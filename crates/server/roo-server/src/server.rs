@@ -64,8 +64,8 @@ use crate::shared::snapshot_publisher::SnapshotPublisher;
 use crate::shared::{EnsembleView, Shared};
 pub use crate::start_error::StartError;
 use crate::storage::backup::BackupThread;
+use crate::storage::cleaner::Cleaner;
 use crate::storage::host::ServerHost;
-use crate::storage::purge::Purge;
 use crate::storage::scrub_thread::ScrubThread;
 use crate::storage::snapshot_requests::SnapshotRequester;
 use crate::storage::snapshot_sender::SnapshotSender;
@@ -241,6 +241,7 @@ impl BoundServer {
             sasl,
             _keytab: keytab,
             inbox: Arc::default(),
+            volumes: Arc::default(),
             memory: Memory::new(config.memory),
             clock,
             stats,
@@ -471,7 +472,8 @@ impl Starter {
 
         let history = self.spawn_log_readers(links.as_ref(), &storage, &mut threads)?;
         let replica_thread = self.spawn_replica(replica, &storage, &snapshots, peers, history)?;
-        threads.push(spawn("snapshots", move || snapshot_thread.run())?);
+        let cleaner = Cleaner::new(self.shared.storage_context(), !self.node.has_disk_space);
+        threads.push(spawn("snapshots", move || snapshot_thread.run(cleaner))?);
         if self.node.is_snapshot_due() {
             // The channel is empty, since no other thread uses it yet.
             let _ = snapshots.try_send(SnapshotInput::Take);
@@ -572,8 +574,6 @@ impl Starter {
         SnapshotThread {
             shared: self.shared.storage_context(),
             inbox,
-            purge: Purge::of(&self.config),
-            is_disk_full: !self.node.has_disk_space,
         }
     }
 

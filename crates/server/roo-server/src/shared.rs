@@ -56,6 +56,7 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::health::Health;
 use roo_store::salvage;
+use roo_store::space::Volumes;
 use roo_telemetry::audit::{Audit, AuditLog};
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::{DiskUsageCache, SyncTimer};
@@ -84,6 +85,8 @@ pub struct Shared {
     /// Whether this server is recovering, and the damage that it has found. The storage thread
     /// keeps this up to date.
     pub(crate) health: Arc<Mutex<Health>>,
+    /// The disk space after the last cleanup; `None` before the first.
+    pub(crate) volumes: Arc<Mutex<Option<Volumes>>>,
     pub sync_timer: Arc<SyncTimer>,
     pub(crate) disk_usage: DiskUsageCache,
     pub(crate) scrub: Arc<ScrubState>,

@@ -8,9 +8,11 @@
 //! - `host`: connects the storage worker of `roo-node` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
 //! - `backup`: uploads changes to a directory or object storage
+//! - `cleaner`: decides when to `purge`, and frees space on disks that fill up
 //! - [`disk_space`][]: warns of full disks
 
 pub(crate) mod backup;
+pub(crate) mod cleaner;
 pub mod disk_space;
 pub(crate) mod host;
 pub mod loading;

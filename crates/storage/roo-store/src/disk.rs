@@ -54,6 +54,8 @@ pub struct Space {
     pub free: u64,
     /// Used plus free space, excluding blocks that are reserved for root, as `df` counts it.
     pub total: u64,
+    /// Identifies the file system on this machine.
+    pub device: u64,
 }
 
 impl Space {
@@ -366,10 +368,12 @@ impl Disk for OsDisk {
     fn space(&self, dir: &Path) -> io::Result<Option<Space>> {
         let stats = rustix::fs::statvfs(dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        let device = fs::metadata(dir)?.dev();
         // Some network file systems don't know their size.
         Ok((stats.f_blocks > 0).then(|| Space {
             free: bytes(stats.f_bavail),
             total: bytes((stats.f_blocks - stats.f_bfree.min(stats.f_blocks)) + stats.f_bavail),
+            device,
         }))
     }
 

@@ -24,6 +24,7 @@
 //! - [`meta`][]: `roo.meta`, with the cluster id and that ensemble; `metadata_file`: what it has in
 //!   common with `roo.state`
 //! - [`log_location`][]: which directories belong together
+//! - [`space`][]: how much free space a server needs
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
 //! - [`obsolete_files`][]: removing directories of version 0.4.0
 //! - [`small_file`][]: replacing small files atomically
@@ -62,6 +63,7 @@ pub mod scrub;
 pub mod sim_disk;
 pub mod small_file;
 pub mod snapshot_file;
+pub mod space;
 pub mod state_file;
 pub mod store;
 #[cfg(test)]

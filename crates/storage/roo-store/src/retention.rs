@@ -11,7 +11,7 @@ use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use crate::snapshot_file::looks_complete;
 
-/// The minimum number of snapshots to keep.
+/// The fewest snapshots that an operator can ask a server to keep.
 pub const MIN_RETAINED: usize = 3;
 
 /// Old files that mustn't be removed yet.
@@ -40,7 +40,8 @@ pub struct PurgeReport {
     pub unsaved: usize,
 }
 
-/// Removes all but the `retain` newest complete snapshots, and the logs that none of them needs.
+/// Removes all but the `retain` newest complete snapshots, and the logs that none of them needs. One
+/// snapshot always stays.
 ///
 /// # Errors
 /// If a file cannot be read or removed.
@@ -141,13 +142,7 @@ fn purge_limits(
     logs: &[LogFile],
     retain: usize,
 ) -> Result<PurgeLimits, StoreError> {
-    let mut kept = Vec::new();
-    for snapshot in snapshots {
-        let wanted = kept.len() < retain.max(MIN_RETAINED) && !snapshot.temporary;
-        if wanted && is_complete(disk, snapshot)? {
-            kept.push(snapshot);
-        }
-    }
+    let kept = newest_complete(disk, snapshots, retain.max(1))?;
     let oldest = kept.last().map_or(PURGE_NOTHING, |snapshot| snapshot.zxid);
     // The last log that begins at or before the oldest snapshot may also contain records after it.
     let before = logs.iter().rev().find(|log| log.zxid <= oldest);
@@ -155,6 +150,24 @@ fn purge_limits(
         snapshot: oldest,
         log: before.map_or(PURGE_NOTHING, |log| log.zxid),
     })
+}
+
+/// The first `count` of `snapshots` that look complete, which are the ones that a purge keeps.
+///
+/// # Errors
+/// If a file cannot be read.
+pub fn newest_complete<'a>(
+    disk: &dyn Disk,
+    snapshots: &'a [SnapshotFile],
+    count: usize,
+) -> Result<Vec<&'a SnapshotFile>, StoreError> {
+    let mut complete = Vec::new();
+    for snapshot in snapshots {
+        if complete.len() < count && !snapshot.temporary && is_complete(disk, snapshot)? {
+            complete.push(snapshot);
+        }
+    }
+    Ok(complete)
 }
 
 /// Below every zxid, so nothing is purged.

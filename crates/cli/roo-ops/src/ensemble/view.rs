@@ -178,6 +178,7 @@ mod tests {
             uptime_ms: Some(180_000),
             log_disk: Some(Disk {
                 free_bytes: 3 << 30,
+                shortage_bytes: 0,
                 total_bytes: 10 << 30,
             }),
             ..ServerStatus::default()

@@ -112,6 +112,7 @@ mod tests {
         let server = servers[0].result.as_mut().unwrap();
         server.status.log_disk = Some(roo_status::status::Disk {
             free_bytes: 5 << 20,
+            shortage_bytes: 0,
             total_bytes: 1 << 30,
         });
         let found = findings(&status(servers), &[facts(1)], None);

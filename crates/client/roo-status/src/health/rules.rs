@@ -22,7 +22,8 @@ use super::{NoDetails, ServerReport, View};
 use crate::status::{Disk, Peer, Role, ServerStatus, TreeMemory};
 pub use consistency::{DifferingSettings, by_value, differing_settings, server_names};
 
-/// A disk with less free space is an error: a new log file alone takes 64 MiB.
+/// Free space below both of these limits is an error, because any other program could use it up.
+const DISK_ERROR_PERCENT: u64 = 10;
 const DISK_ERROR_BYTES: u64 = 1 << 30;
 const DISK_WARNING_PERCENT: u64 = 20;
 /// On a small server, large writes are refused from here on.
@@ -231,15 +232,29 @@ fn snapshot_disk(server: &Server<'_>) -> Option<Finding> {
 
 fn disk_space(server: &Server<'_>, files: &str, disk: Disk) -> Option<Finding> {
     let percent = disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1);
-    let is_error = disk.free_bytes < DISK_ERROR_BYTES;
-    if availability::disk_full(server).is_some() || !(is_error || percent < DISK_WARNING_PERCENT) {
+    let is_error = disk.free_bytes < DISK_ERROR_BYTES && percent < DISK_ERROR_PERCENT;
+    if availability::disk_full(server).is_some() {
         return None;
     }
     let (name, free) = (server.name, size(disk.free_bytes));
+    let (problem, consequence) = match disk.shortage_bytes {
+        0 if percent >= DISK_WARNING_PERCENT => return None,
+        0 => (
+            format!("server {name}: the {files} disk has {percent} % free ({free})"),
+            "a server can't accept writes once its disk is full",
+        ),
+        bytes => (
+            format!(
+                "server {name}: the {files} disk needs {} more than the {free} that are free",
+                size(bytes)
+            ),
+            "the server will keep fewer snapshots and logs, or stop if it may not remove any",
+        ),
+    };
     Some(finding(
         Severity::error_if(is_error),
-        format!("server {name}: the {files} disk has {percent} % free ({free})"),
-        "a server can't accept writes once its disk is full",
+        problem,
+        consequence,
         "free up space or enlarge the disk; autopurge.snapRetainCount limits old snapshots",
     ))
 }

@@ -42,6 +42,7 @@ pub(super) fn leader() -> ServerStatus {
 pub(super) const fn disk(free_bytes: u64) -> Disk {
     Disk {
         free_bytes,
+        shortage_bytes: 0,
         total_bytes: 10 << 30,
     }
 }

@@ -15,6 +15,7 @@ use roo_status::status::{
     ServerStatus, Timeline, TreeMemory,
 };
 use roo_store::disk::Space;
+use roo_store::space::Volume;
 use roo_zab::status::{LinkStatus, Status};
 
 use super::Admin;
@@ -39,6 +40,7 @@ impl Admin {
             let nodes = state.tree.node_count() + 1;
             (state.last_zxid(), state.sessions().len(), nodes)
         });
+        let volumes = self.shared.volumes.lock().unwrap_or_default();
         let disk_usage = shared.disk_usage.get();
         let secure_address = shared.config.lock().client_tls.secure_address;
         ServerStatus {
@@ -56,8 +58,10 @@ impl Admin {
             watches: self.metrics.watches().map(|count| count as u64),
             syncs: Some(self.sync_latency()),
             slow_sync_ms: self.slow_disk.lock().slow_sync_ms(),
-            log_disk: disk_usage.log_space.map(disk),
-            snapshot_disk: disk_usage.snapshot_space.map(disk),
+            log_disk: disk_usage.log_space.map(|it| disk(it, volumes.logs)),
+            snapshot_disk: disk_usage
+                .snapshot_space
+                .map(|it| disk(it, volumes.snapshots)),
             client_port: self.client_address().map(|address| address.port()),
             secure_client_port: secure_address.map(|address| address.port()),
             tree_memory,
@@ -226,10 +230,11 @@ pub(super) fn tree_memory(state: &State, config: &ServerConfig) -> TreeMemory {
     }
 }
 
-const fn disk(space: Space) -> Disk {
+fn disk(space: Space, volume: Volume) -> Disk {
     Disk {
         free_bytes: space.free,
         total_bytes: space.total,
+        shortage_bytes: volume.shortage(),
     }
 }
 

@@ -14,10 +14,10 @@ use roo_store::error::StoreError;
 use roo_store::history_replacement::keep_only;
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::SnapshotReader;
+use roo_store::space::{SnapshotPlan, Volumes};
 use thiserror::Error;
 
 use super::Admin;
-use crate::storage::disk_space;
 use crate::storage::load_settings;
 
 /// The maximum size of a node or ACL in an uploaded snapshot, unless `jute.maxbuffer` allows more.
@@ -74,8 +74,15 @@ impl Admin {
         state.set_last_zxid(zxid);
         let (disk, dir) = (self.disk.as_ref(), &self.dir.snapshots);
         let compression = self.config.snapshot_compression;
-        disk_space::fits(disk, dir, state.snapshot_bytes(), compression)
-            .map_err(|shortage| RestoreError::NoSpace(shortage.needed >> 20))?;
+        let plan = SnapshotPlan {
+            bytes: state.snapshot_bytes(),
+            compression,
+            retain: 0,
+        };
+        let volume = Volumes::measure(disk, &self.dir, plan)?.snapshots;
+        if !volume.fits_snapshot() {
+            return Err(RestoreError::NoSpace(volume.next_snapshot >> 20));
+        }
         // This is the commit point: once the snapshot is complete, the next start loads it, because
         // its zxid is the highest.
         let path = write_snapshot(&self.disk, dir, &mut state, compression)?.path;

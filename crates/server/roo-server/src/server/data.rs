@@ -193,7 +193,7 @@ pub fn purge_data(
     Ok(retention::purge(
         disk.as_ref(),
         &dir,
-        retain,
+        retain.max(retention::MIN_RETAINED),
         retention::Exemptions::default(),
     )?
     .files)

@@ -1,18 +1,12 @@
 //! The progress of the continuous backup, shared between the backup thread and the other threads.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use roo_config::ServerConfig;
 use roo_proto::ids::{Time, Zxid};
-use roo_store::disk::Disk;
 use roo_store::retention::UnsavedLogs;
-
-/// If less than this percentage of the disk is free, old logs are purged even if they haven't been
-/// backed up.
-const MIN_FREE_PERCENT: u64 = 10;
 
 /// Why the backup doesn't work.
 #[derive(Clone, Debug)]
@@ -77,15 +71,12 @@ impl BackupState {
         self.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The logs that should be kept until they are saved. On a disk that is nearly full, there are
-    /// none: a server that can't write is worse than a gap in the backup.
+    /// The logs that should be kept until they are saved.
     #[must_use]
-    pub fn unsaved(&self, disk: &dyn Disk, logs: &Path) -> UnsavedLogs {
-        let space = disk.space(logs).ok().flatten();
-        let is_short = space.is_some_and(|it| it.percent_free() < MIN_FREE_PERCENT);
+    pub fn unsaved(&self) -> UnsavedLogs {
         UnsavedLogs {
             after: Zxid(self.saved.load(Ordering::Acquire)),
-            max_bytes: if is_short { 0 } else { self.max_unsaved_bytes },
+            max_bytes: self.max_unsaved_bytes,
         }
     }
 }

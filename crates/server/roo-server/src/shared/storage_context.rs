@@ -10,6 +10,7 @@ use roo_config::ServerConfig;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::health::Health;
+use roo_store::space::Volumes;
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::SyncTimer;
 use roo_telemetry::traces::Traces;
@@ -29,6 +30,7 @@ pub struct StorageContext {
     pub(crate) state: Arc<AppliedState>,
     pub(crate) publisher: Arc<SnapshotPublisher>,
     pub(crate) health: Arc<Mutex<Health>>,
+    pub(crate) volumes: Arc<Mutex<Option<Volumes>>>,
     pub(crate) sync_timer: Arc<SyncTimer>,
     pub(crate) scrub: Arc<ScrubState>,
     pub(crate) ensemble: Arc<EnsembleView>,
@@ -50,6 +52,7 @@ impl Shared {
             state: Arc::clone(&self.state),
             publisher: Arc::clone(&self.publisher),
             health: Arc::clone(&self.health),
+            volumes: Arc::clone(&self.volumes),
             sync_timer: Arc::clone(&self.sync_timer),
             scrub: Arc::clone(&self.scrub),
             ensemble: Arc::clone(&self.ensemble),

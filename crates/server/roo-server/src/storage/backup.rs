@@ -174,7 +174,12 @@ impl BackupThread {
         let since = upload
             .checkpoint
             .map_or(context.now, |checkpoint| checkpoint.now);
-        let max = self.config.backup.max_unsaved_bytes;
+        let headroom = self
+            .shared
+            .volumes
+            .lock()
+            .map_or(u64::MAX, |it| it.logs.headroom());
+        let max = self.config.backup.max_unsaved_bytes.min(headroom / 2);
         let backlog = upload.backlog.as_ref();
         backlog.map_or(Duration::ZERO, |backlog| {
             backlog.pause(took, context.now.millis_since(since), max)

@@ -1,12 +1,10 @@
-//! Warns before a disk is full, and estimates whether a snapshot still fits.
+//! Warns before a disk is full.
 
 use std::path::{Path, PathBuf};
 
-use roo_base::limits;
 use roo_proto::ids::Time;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, Space};
-use roo_store::file_name::{Compression, list_snapshots};
 
 /// How often the server checks how full its disks are, in ms.
 const DISK_SPACE_INTERVAL_MS: u64 = 60_000;
@@ -83,44 +81,8 @@ fn warn(dir: &Path, space: Space, limit: u64) {
     );
 }
 
-/// A snapshot that doesn't fit on its disk. Sizes are in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotTooLarge {
-    pub needed: u64,
-    pub free: u64,
-}
-
-/// Checks whether a snapshot of this uncompressed size fits on the disk and leaves space for the
-/// log.
-///
-/// # Errors
-/// If it doesn't.
-pub fn fits(
-    disk: &dyn Disk,
-    dir: &Path,
-    bytes: u64,
-    compression: Compression,
-) -> Result<(), SnapshotTooLarge> {
-    let Ok(Some(Space { free, .. })) = disk.space(dir) else {
-        return Ok(());
-    };
-    let snapshots = list_snapshots(disk, dir).unwrap_or_default();
-    let last = snapshots.iter().find(|file| !file.temporary);
-    let needed = match (compression, last) {
-        (Compression::Plain, _) | (_, None) => bytes,
-        // The newest file shows how well the data can be compressed. It may have grown since then.
-        (_, Some(last)) => bytes.min(last.len + last.len / 4),
-    };
-    if free < needed + limits::FREE_BYTES_TO_RESUME {
-        return Err(SnapshotTooLarge { needed, free });
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use roo_store::sim_disk::SimDisk;
-
     use super::*;
 
     #[test]
@@ -132,7 +94,15 @@ mod tests {
         let mut now = Time(0);
         let due = free.map(|free| {
             now = Time(now.0 + minute);
-            warning.due_warning(dir, Space { free, total: 100 }, now)
+            warning.due_warning(
+                dir,
+                Space {
+                    free,
+                    total: 100,
+                    device: 0,
+                },
+                now,
+            )
         });
         // Between the limits, the server doesn't warn again, because the space may go up and down.
         let expected = [None, Some(20), None, Some(10), None, None, None, Some(20)];
@@ -141,24 +111,8 @@ mod tests {
         let low = Space {
             free: 19,
             total: 100,
+            device: 0,
         };
         assert_eq!(warning.due_warning(dir, low, tomorrow), Some(20));
-    }
-
-    #[test]
-    fn a_snapshot_must_leave_space_for_the_log() {
-        let disk = SimDisk::new();
-        let dir = Path::new("/data");
-        disk.create_dir_all(dir).unwrap();
-        let fits_into = |free| {
-            let total = u64::MAX;
-            disk.set_space(Space { free, total });
-            fits(&disk, dir, 1000, Compression::Plain)
-        };
-        let log = limits::FREE_BYTES_TO_RESUME;
-        assert_eq!(fits_into(log + 1000), Ok(()));
-        let free = log + 999;
-        let needed = 1000;
-        assert_eq!(fits_into(free), Err(SnapshotTooLarge { needed, free }));
     }
 }

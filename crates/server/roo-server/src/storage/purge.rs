@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use roo_config::ServerConfig;
 use roo_node::cleanup::PurgePolicy;
+use roo_store::error::StoreError;
 use roo_store::retention::{self, Exemptions, PurgeReport};
 use roo_telemetry::counters::Counters;
 
@@ -23,7 +24,7 @@ impl Purge {
     pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
         (config.purge_interval_ms > 0).then(|| Self {
             policy: PurgePolicy {
-                retain: config.snap_retain_count,
+                retain: config.snap_retain_count.max(retention::MIN_RETAINED),
                 is_configured: config.is_purge_configured,
             },
             interval: Duration::from_millis(config.purge_interval_ms),
@@ -32,35 +33,53 @@ impl Purge {
 
     /// Removes the old snapshots and logs, and logs the outcome.
     pub(crate) fn run(&self, shared: &StorageContext) {
-        let (disk, dir, cluster_id) = (
+        if let Err(error) = self.run_except(shared, self.exemptions(shared)) {
+            log_failure(&error);
+        }
+    }
+
+    /// Removes the old snapshots and logs that aren't exempt, and returns their number.
+    pub(super) fn run_except(
+        &self,
+        shared: &StorageContext,
+        exemptions: Exemptions,
+    ) -> Result<usize, StoreError> {
+        let report = retention::purge(
             shared.disk.as_ref(),
             &shared.dir,
-            &shared.ensemble.cluster_id,
-        );
-        let backup = shared.backup.as_ref();
-        let exemptions = Exemptions {
+            self.policy.retain,
+            exemptions,
+        )?;
+        if !report.files.is_empty() {
+            tracing::info!(files = report.files.len(), "old snapshots and logs removed");
+        }
+        report_unsaved(shared, &report);
+        Ok(report.files.len())
+    }
+
+    /// The files that the server found at its first start, and those that the backup needs.
+    pub(super) fn exemptions(&self, shared: &StorageContext) -> Exemptions {
+        let cluster_id = &shared.ensemble.cluster_id;
+        Exemptions {
             upto: cluster_id.purge_exempt_upto(self.policy.is_configured, shared.clock.wall()),
-            unsaved: backup.map(|backup| backup.unsaved(disk, &dir.logs)),
-        };
-        let purged = retention::purge(disk, dir, self.policy.retain, exemptions);
-        let PurgeReport { files, unsaved } = match purged {
-            Ok(purged) => purged,
-            Err(error) => {
-                tracing::error!(%error, "cannot remove old snapshots and logs");
-                return;
-            }
-        };
-        if !files.is_empty() {
-            tracing::info!(files = files.len(), "old snapshots and logs removed");
+            unsaved: shared.backup.as_ref().map(|backup| backup.unsaved()),
         }
-        if unsaved > 0 {
-            Counters::add(&shared.stats.counters.unsaved_logs, unsaved);
-            tracing::warn!(
-                logs = unsaved,
-                "old logs were removed before they were saved, to keep space free on the disk: \
-                 the period that they cover can't be restored. A new snapshot will continue the \
-                 backup"
-            );
-        }
+    }
+}
+
+pub(super) fn log_failure(error: &StoreError) {
+    tracing::error!(%error, "cannot remove old snapshots and logs");
+}
+
+/// Warns if a purge has caused a gap in the backup.
+pub(super) fn report_unsaved(shared: &StorageContext, report: &PurgeReport) {
+    if report.unsaved > 0 {
+        Counters::add(&shared.stats.counters.unsaved_logs, report.unsaved);
+        tracing::warn!(
+            logs = report.unsaved,
+            "old logs were removed before they were saved, to keep space free on the disk: \
+             the period that they cover can't be restored. A new snapshot will continue the \
+             backup"
+        );
     }
 }

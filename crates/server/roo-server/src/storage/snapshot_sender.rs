@@ -217,8 +217,6 @@ mod tests {
         let thread = SnapshotThread {
             shared: Arc::clone(&sender.shared),
             inbox: mpsc::channel().1,
-            purge: None,
-            is_disk_full: false,
         };
         let file = thread.write(|_| ControlFlow::Continue(())).unwrap();
         assert!(file.is_some());

@@ -13,14 +13,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_history::snapshot::trailer;
 use roo_node::cleanup::make_room;
 use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
 use roo_state::snapshot::SnapshotMeta;
-use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_logs};
 use roo_store::log::writer::sync_logs;
@@ -31,8 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
-use crate::storage::disk_space;
-use crate::storage::purge::Purge;
+use crate::storage::cleaner::Cleaner;
 use crate::storage::snapshot_slices::{Slices, StateReplaced};
 
 /// Bytes of a snapshot written to its file between two pauses.
@@ -42,9 +39,6 @@ const SNAPSHOT_WRITE_BYTES: usize = 64 * 1024;
 /// the log grows: to a half when the log written since the snapshot began is as large as the
 /// snapshot, to a third when it's twice as large, and so on.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
-
-/// How often a server with a full disk checks the free space.
-const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// If a snapshot waits this long for the log to become durable, the log counts as stalled. The
 /// thread then rejects operators' requests so that they can try another server.
@@ -67,64 +61,28 @@ pub(crate) enum SnapshotInput {
 pub(crate) struct SnapshotThread {
     pub shared: Arc<StorageContext>,
     pub inbox: Receiver<SnapshotInput>,
-    /// How to remove old files; `None` keeps them.
-    pub purge: Option<Purge>,
-    /// The disk was full when the server started, so it restarts as soon as there is room.
-    pub is_disk_full: bool,
 }
 
 impl SnapshotThread {
     /// Runs until the server stops.
-    pub(crate) fn run(self) {
-        let mut next_purge = Instant::now();
+    pub(crate) fn run(self, mut cleaner: Cleaner) {
         // Work that arrived while a snapshot was being written.
         let mut waiting = None;
         loop {
-            let wait = match self.purge {
-                Some(_) => next_purge.saturating_duration_since(Instant::now()),
-                None => limits::LONG_WAIT,
-            };
-            let wait = if self.is_disk_full {
-                wait.min(DISK_FULL_INTERVAL)
-            } else {
-                wait
-            };
+            let wait = cleaner.poll();
             match waiting
                 .take()
                 .map_or_else(|| self.inbox.recv_timeout(wait), Ok)
             {
-                Ok(SnapshotInput::Take) => waiting = self.take_snapshot(None),
+                Ok(SnapshotInput::Take) => waiting = self.take_snapshot(None, &mut cleaner),
                 Ok(SnapshotInput::TakeFor(operator)) if self.is_wanted(&operator) => {
-                    waiting = self.take_snapshot(Some(operator));
+                    waiting = self.take_snapshot(Some(operator), &mut cleaner);
                 }
                 Ok(SnapshotInput::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(SnapshotInput::TakeFor(_) | SnapshotInput::Due)
                 | Err(RecvTimeoutError::Timeout) => {}
             }
-            if self.is_disk_full {
-                let (disk, logs) = (self.shared.disk.as_ref(), &self.shared.dir.logs);
-                if matches!(
-                    has_disk_space(disk, logs, limits::FREE_BYTES_TO_RESUME),
-                    Ok(true)
-                ) {
-                    restart_process("disk space is available again");
-                }
-                self.make_room();
-            }
-            if let Some(purge) = &self.purge
-                && Instant::now() >= next_purge
-            {
-                next_purge = Instant::now() + purge.interval;
-                purge.run(&self.shared);
-            }
         }
-    }
-
-    fn make_room(&self) {
-        let StorageContext {
-            disk, dir, clock, ..
-        } = &*self.shared;
-        make_room(disk.as_ref(), dir, clock.wall());
     }
 
     /// Whether a requested snapshot is still needed. Writing abandoned ones would delay the
@@ -142,6 +100,7 @@ impl SnapshotThread {
     fn take_snapshot(
         &self,
         operator: Option<oneshot::Sender<SnapshotFile>>,
+        cleaner: &mut Cleaner,
     ) -> Option<SnapshotInput> {
         // The replica isn't told about snapshots that an operator requested.
         let is_scheduled = operator.is_none();
@@ -151,7 +110,7 @@ impl SnapshotThread {
                 self.shared.inbox.push(Input::Event(event));
             }
         };
-        if !self.is_verified() || !self.ensure_space() {
+        if !self.is_verified() || !self.ensure_space(cleaner) {
             Counters::inc(&self.shared.stats.counters.snapshot_error_count);
             report(false);
             return None;
@@ -166,7 +125,9 @@ impl SnapshotThread {
         let log_ratio = || self.log_bytes_after(begin) / bytes.max(1);
         let mut is_stalled = false;
         let written = self.write(|pause| {
+            cleaner.poll();
             match pause {
+                Pause::AfterPart if self.is_log_space_low() => {}
                 Pause::AfterPart => pace.pause(&self.inbox, log_ratio),
                 Pause::ForLog { waited } if waited < LOG_TIMEOUT => {}
                 Pause::ForLog { .. } => {
@@ -203,7 +164,16 @@ impl SnapshotThread {
             Err(error) => self.on_write_error(&error, generation),
         }
         report(is_written);
+        cleaner.check_space();
         pace.into_next_input()
+    }
+
+    /// Whether a snapshot should hurry, because the log may fill its disk meanwhile.
+    fn is_log_space_low(&self) -> bool {
+        self.shared
+            .volumes
+            .lock()
+            .is_some_and(|it| it.logs.is_low())
     }
 
     /// Cleans up after a failed snapshot. `generation` is the state's generation when the snapshot
@@ -217,7 +187,8 @@ impl SnapshotThread {
         Counters::inc(&self.shared.stats.counters.snapshot_error_count);
         tracing::error!(%error, "cannot write a snapshot; the log still holds everything");
         if error.is_full() {
-            self.make_room();
+            let shared = &self.shared;
+            make_room(shared.disk.as_ref(), &shared.dir, shared.clock.wall());
         }
     }
 
@@ -246,30 +217,17 @@ impl SnapshotThread {
 
     /// Whether the next snapshot fits on the disk, if need be after old files are removed. A
     /// snapshot that fills the disk would leave no space for the log, and stop the server.
-    fn ensure_space(&self) -> bool {
-        let shared = &self.shared;
-        let fits = || {
-            let compression = shared.config.lock().snapshot_compression;
-            let bytes = shared.state.read().snapshot_bytes();
-            let dir = &shared.dir.snapshots;
-            disk_space::fits(shared.disk.as_ref(), dir, bytes, compression)
-        };
-        if fits().is_ok() {
-            return true;
-        }
-        if let Some(purge) = &self.purge {
-            purge.run(&self.shared);
-        }
-        self.make_room();
-        let Err(missing) = fits() else {
+    fn ensure_space(&self, cleaner: &mut Cleaner) -> bool {
+        let volume = cleaner.check_space().map(|it| it.snapshots);
+        let Some(volume) = volume.filter(|it| !it.fits_snapshot()) else {
             return true;
         };
         tracing::error!(
-            needed_mb = missing.needed >> 20,
-            free_mb = missing.free >> 20,
+            needed_mb = volume.next_snapshot >> 20,
+            free_mb = volume.free >> 20,
             "there is no space for a snapshot in {}: remove other files, or enlarge the disk. The \
              log still holds everything, but it grows until there is a snapshot",
-            shared.dir.snapshots.display()
+            self.shared.dir.snapshots.display()
         );
         false
     }
@@ -408,9 +366,11 @@ mod tests {
         SnapshotThread {
             shared: admin.shared.storage_context(),
             inbox,
-            purge: None,
-            is_disk_full: false,
         }
+    }
+
+    fn cleaner(admin: &Admin) -> Cleaner {
+        Cleaner::new(admin.shared.storage_context(), false)
     }
 
     #[test]
@@ -428,7 +388,7 @@ mod tests {
             inputs.send(SnapshotInput::TakeFor(abandoned)).unwrap();
             inputs.send(SnapshotInput::TakeFor(order)).unwrap();
             inputs.send(SnapshotInput::Stop).unwrap();
-            thread(admin, inbox).run();
+            thread(admin, inbox).run(cleaner(admin));
             file.try_recv().is_ok()
         };
         let before = written();
@@ -498,7 +458,7 @@ mod tests {
         server.admin().shared.state.write().set_last_zxid(Zxid(7));
         let (_inputs, inbox) = mpsc::sync_channel(1);
         let (order, mut file) = oneshot::channel();
-        thread(server.admin(), inbox).take_snapshot(Some(order));
+        thread(server.admin(), inbox).take_snapshot(Some(order), &mut cleaner(server.admin()));
         assert_eq!(file.try_recv().err(), Some(TryRecvError::Closed));
         server.stop();
     }
@@ -515,7 +475,7 @@ mod tests {
             });
             let (_inputs, inbox) = mpsc::sync_channel(1);
             let (order, mut file) = oneshot::channel();
-            thread(server.admin(), inbox).take_snapshot(Some(order));
+            thread(server.admin(), inbox).take_snapshot(Some(order), &mut cleaner(server.admin()));
             assert_eq!(file.try_recv().is_ok(), is_written, "{cause:?}");
         }
         server.stop();

@@ -560,13 +560,19 @@ const COMPUTED: &[Metric] = &[
         "roo_disk_free_bytes",
         "directory",
         "Free space for dataDir and dataLogDir.",
-        |sample| sample.disks(|disk| disk.free),
+        |sample| sample.disks(|disk, _| disk.free),
     ),
     labelled_gauge(
         "roo_disk_size_bytes",
         "directory",
         "Size of the file systems of dataDir and dataLogDir.",
-        |sample| sample.disks(|disk| disk.total),
+        |sample| sample.disks(|disk, _| disk.total),
+    ),
+    labelled_gauge(
+        "roo_disk_shortage_bytes",
+        "directory",
+        "Additional space that the server needs to keep its snapshots and logs.",
+        |sample| sample.disks(|_, volume| volume.shortage()),
     ),
     gauge(
         "roo_certificate_days_left",

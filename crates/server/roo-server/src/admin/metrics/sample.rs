@@ -14,6 +14,7 @@ use roo_replica::{Replica, Role};
 use roo_status::status::TreeMemory;
 use roo_store::disk::Space;
 use roo_store::health::Health;
+use roo_store::space::Volume;
 use roo_telemetry::disk_monitor::DiskUsage;
 use roo_zab::status::Status;
 
@@ -115,15 +116,20 @@ impl<'a> MetricsSample<'a> {
     }
 
     /// The file systems of the data directories.
-    pub(super) fn disks(&self, value: fn(&Space) -> u64) -> Vec<(String, Value)> {
+    pub(super) fn disks(&self, value: fn(Space, Volume) -> u64) -> Vec<(String, Value)> {
+        let volumes = self.shared.volumes.lock().unwrap_or_default();
         let is_separate = self.shared.dir.snapshots != self.shared.dir.logs;
         let spaces = [
-            ("dataDir", self.disk.snapshot_space),
-            ("dataLogDir", self.disk.log_space.filter(|_| is_separate)),
+            ("dataDir", self.disk.snapshot_space, volumes.snapshots),
+            (
+                "dataLogDir",
+                self.disk.log_space.filter(|_| is_separate),
+                volumes.logs,
+            ),
         ];
-        let spaces = spaces
-            .into_iter()
-            .filter_map(|(name, space)| Some((name.to_owned(), value(&space?).into())));
+        let spaces = spaces.into_iter().filter_map(|(name, space, volume)| {
+            Some((name.to_owned(), value(space?, volume).into()))
+        });
         spaces.collect()
     }
 

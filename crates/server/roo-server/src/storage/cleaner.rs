@@ -1,0 +1,223 @@
+//! Purges at the configured interval, and keeps the disks from filling up in between (ADR 0065). It runs
+//! on the snapshot thread, also in the pauses of a snapshot.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use roo_base::fatal::restart_process;
+use roo_base::limits;
+use roo_history::snapshot::verify_snapshot;
+use roo_node::cleanup::{log_limits, make_room, purge_retained};
+use roo_replica::event::Event;
+use roo_store::data_dir::has_disk_space;
+use roo_store::error::StoreError;
+use roo_store::file_name::SnapshotFile;
+use roo_store::retention::Exemptions;
+use roo_store::scrub::UncachedDisk;
+use roo_store::space::{SnapshotPlan, Volume, Volumes};
+use roo_units::size;
+
+use super::FREE_BYTES_TO_START;
+use super::purge::{Purge, log_failure, report_unsaved};
+use crate::shared::inbox::Input;
+use crate::shared::storage_context::StorageContext;
+
+/// The free space is checked as often as if it shrank at this rate, which no log reaches.
+const FILL_BYTES_PER_MS: u64 = 2 << 20;
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often a server with a full disk checks the free space.
+const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often the warning about a shortage is repeated.
+const WARNING_INTERVAL: Duration = Duration::from_hours(1);
+
+pub(crate) struct Cleaner {
+    shared: Arc<StorageContext>,
+    /// How to remove old files; `None` keeps them.
+    purge: Option<Purge>,
+    /// The disk was full when the server started, so it restarts as soon as there is room.
+    is_disk_full: bool,
+    next_purge: Instant,
+    next_check: Instant,
+    next_warning: Instant,
+    /// The snapshot that was last read back, and whether it was intact.
+    verified: Option<(SnapshotFile, bool)>,
+}
+
+impl Cleaner {
+    pub(crate) fn new(shared: Arc<StorageContext>, is_disk_full: bool) -> Self {
+        let (now, purge) = (Instant::now(), Purge::of(&shared.config.lock()));
+        Self {
+            shared,
+            purge,
+            is_disk_full,
+            next_purge: now,
+            next_check: now,
+            next_warning: now,
+            verified: None,
+        }
+    }
+
+    /// Does the work that is due, and returns the time until the next call.
+    pub(super) fn poll(&mut self) -> Duration {
+        let now = Instant::now();
+        if now >= self.next_check {
+            self.check_space();
+        }
+        let mut next = self.next_check;
+        if let Some(purge) = &self.purge {
+            if now >= self.next_purge {
+                self.next_purge = now + purge.interval;
+                purge.run(&self.shared);
+            }
+            next = next.min(self.next_purge);
+        }
+        next.saturating_duration_since(now)
+    }
+
+    /// Frees space if it's short, and tells the other threads what is left. `None` if the disk fails.
+    pub(super) fn check_space(&mut self) -> Option<Volumes> {
+        self.next_check = Instant::now() + MAX_CHECK_INTERVAL;
+        // Whatever needs the directory next reports that it's unreadable.
+        let mut volumes = measure(&self.shared, self.purge, self.is_disk_full).ok()?;
+        let mut removed = 0;
+        if volumes.any(Volume::is_low) {
+            (volumes, removed) = self.free_space().inspect_err(log_failure).ok()?;
+        }
+        *self.shared.volumes.lock() = Some(volumes);
+        let limits = log_limits(&volumes, self.purge.map(|it| it.policy));
+        self.shared
+            .inbox
+            .push(Input::Event(Event::LogLimitsChanged(limits)));
+        let interval = if self.is_disk_full {
+            self.restart_if_space(removed);
+            DISK_FULL_INTERVAL
+        } else {
+            Duration::from_millis(volumes.logs.headroom() / FILL_BYTES_PER_MS)
+        };
+        self.next_check = Instant::now() + interval.clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+        Some(volumes)
+    }
+
+    /// Removes files, the least valuable first. Returns the space after that, and their number.
+    fn free_space(&mut self) -> Result<(Volumes, usize), StoreError> {
+        let (shared, purge, is_disk_full) =
+            (&*Arc::clone(&self.shared), self.purge, self.is_disk_full);
+        let (disk, dir) = (shared.disk.as_ref(), &shared.dir);
+        let measure = || measure(shared, purge, is_disk_full);
+        let exemptions = |purge: Purge| {
+            let usual = purge.exemptions(shared);
+            // With an autopurge key, Apache ZooKeeper would have removed its old files, too.
+            let upto = usual.upto.filter(|_| !purge.policy.is_configured);
+            Exemptions { upto, ..usual }
+        };
+        let mut removed = purge.map_or(Ok(0), |it| it.run_except(shared, exemptions(it)))?;
+        let volumes = measure()?;
+        self.warn_of_shortage(&volumes);
+        if !volumes.any(Volume::is_critical) {
+            return Ok((volumes, removed));
+        }
+        make_room(disk, dir, shared.clock.wall());
+        if let Some(purge) = purge {
+            let is_intact = |file: &SnapshotFile| self.is_intact(file);
+            let report = purge_retained(
+                disk,
+                dir,
+                purge.policy.retain,
+                exemptions(purge),
+                measure,
+                is_intact,
+            )?;
+            if !report.files.is_empty() {
+                tracing::warn!(
+                    files = report.files.len(),
+                    "removed snapshots or logs that the server would normally keep, because the disk is almost full"
+                );
+            }
+            report_unsaved(shared, &report);
+            removed += report.files.len();
+        }
+        Ok((measure()?, removed))
+    }
+
+    fn warn_of_shortage(&mut self, volumes: &Volumes) {
+        let (dir, now) = (&self.shared.dir, Instant::now());
+        let both = [
+            (&dir.logs, volumes.logs),
+            (&dir.snapshots, volumes.snapshots),
+        ];
+        if let Some((dir, volume)) = both.iter().find(|(_, it)| it.shortage() > 0)
+            && now >= self.next_warning
+        {
+            self.next_warning = now + WARNING_INTERVAL;
+            let consequence = match self.purge {
+                Some(_) => "keep fewer snapshots and logs, even if a backup still needs them",
+                None => "stop when it's full, because autopurge.purgeInterval=0 keeps all files",
+            };
+            tracing::warn!(
+                "the disk of {} needs {} more free space. Otherwise, this server will {consequence}",
+                dir.display(),
+                size(volume.shortage())
+            );
+        }
+    }
+
+    /// Whether a restart can rely on this snapshot alone.
+    fn is_intact(&mut self, file: &SnapshotFile) -> bool {
+        // A recovery may need the older files. A snapshot beyond the state is one that the start rejected.
+        let is_recovering = self.shared.health.lock().recovering.is_some();
+        if is_recovering || file.zxid > self.shared.state.read_any_time().last_zxid() {
+            return false;
+        }
+        if let Some((_, is_intact)) = self.verified.as_ref().filter(|(known, _)| known == file) {
+            return *is_intact;
+        }
+        let disk = UncachedDisk::new(Arc::clone(&self.shared.disk), |_| Ok(()));
+        let result = verify_snapshot(&disk, file);
+        if let Err(error) = &result {
+            tracing::error!(%error, "cannot verify the newest snapshot, so the older ones stay although the disk is almost full");
+        }
+        self.verified = Some((file.clone(), result.is_ok()));
+        result.is_ok()
+    }
+
+    /// A server that has just `removed` files tries with little space, because no more may come.
+    fn restart_if_space(&self, removed: usize) {
+        let bytes = if removed > 0 {
+            FREE_BYTES_TO_START
+        } else {
+            limits::FREE_BYTES_TO_RESUME
+        };
+        if can_write(&self.shared, bytes) {
+            restart_process("disk space is available again");
+        }
+    }
+}
+
+fn measure(
+    shared: &StorageContext,
+    purge: Option<Purge>,
+    is_disk_full: bool,
+) -> Result<Volumes, StoreError> {
+    let bytes = shared.state.read_any_time().snapshot_bytes();
+    let plan = SnapshotPlan {
+        bytes,
+        compression: shared.config.lock().snapshot_compression,
+        retain: purge.map_or(0, |it| it.policy.retain),
+    };
+    let mut volumes = Volumes::measure(shared.disk.as_ref(), &shared.dir, plan)?;
+    // The free space doesn't show a user's quota.
+    if is_disk_full && !can_write(shared, FREE_BYTES_TO_START) {
+        volumes.logs.free = 0;
+    }
+    Ok(volumes)
+}
+
+fn can_write(shared: &StorageContext, bytes: u64) -> bool {
+    matches!(
+        has_disk_space(shared.disk.as_ref(), &shared.dir.logs, bytes),
+        Ok(true)
+    )
+}
