@@ -37,6 +37,7 @@ pub mod op {
 /// Error codes.
 pub mod code {
     pub const OK: i32 = 0;
+    pub const SYSTEM_ERROR: i32 = -1;
     pub const MARSHALLING_ERROR: i32 = -5;
     pub const UNIMPLEMENTED: i32 = -6;
     pub const BAD_ARGUMENTS: i32 = -8;

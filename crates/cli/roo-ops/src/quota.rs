@@ -34,7 +34,7 @@ enum Command {
     /// Set limits for a subtree. Its other limits stay as they are.
     #[command(
         after_help = "The servers only enforce quotas with enforceQuota=true. Writes above a limit \
-fail with QuotaExceeded, and reads that set too many watches with ThrottledOp. Clients that send too many \
+fail with QuotaExceeded, and reads that set too many watches with SystemError. Clients that send too many \
 requests or bytes are throttled. Each server counts requests, bytes per second and watches of its own \
 clients.
 

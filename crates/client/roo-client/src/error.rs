@@ -73,7 +73,7 @@ pub enum ErrorKind {
     ReconfigInProgress,
     /// No quorum of the new ensemble is connected.
     NewConfigNoQuorum,
-    /// The server is overloaded and rejected the request.
+    /// The server rejected the request, because it's overloaded or one of its limits is reached.
     Throttled,
     /// The server doesn't support the operation, or has it disabled.
     Unimplemented,
@@ -139,7 +139,7 @@ impl ErrorKind {
             ErrorCode::RECONFIG_DISABLED => Self::ReconfigDisabled,
             ErrorCode::RECONFIG_IN_PROGRESS => Self::ReconfigInProgress,
             ErrorCode::NEW_CONFIG_NO_QUORUM => Self::NewConfigNoQuorum,
-            ErrorCode::THROTTLED_OP => Self::Throttled,
+            ErrorCode::THROTTLED_OP | ErrorCode::SYSTEM_ERROR => Self::Throttled,
             ErrorCode::UNIMPLEMENTED => Self::Unimplemented,
             ErrorCode::CONNECTION_LOSS => Self::ConnectionLoss,
             ErrorCode::SESSION_EXPIRED | ErrorCode::UNKNOWN_SESSION => Self::SessionExpired,

@@ -24,7 +24,8 @@ macro_rules! codes {
 codes! {
     /// No error.
     OK = 0,
-    /// The server failed.
+    /// The server failed. RooKeeper also sends it if one of its own limits refuses a request, because
+    /// many clients crash or disconnect on newer codes such as [`Self::THROTTLED_OP`].
     SYSTEM_ERROR = -1,
     /// The result of the operations after the failed one in a multi.
     RUNTIME_INCONSISTENCY = -2,

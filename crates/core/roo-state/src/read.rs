@@ -216,7 +216,7 @@ impl ReadContext<'_> {
     fn watch(&mut self, path: &str, wanted: bool, modes: Modes) -> Result<(), ErrorCode> {
         // Compat: C-133 the memory for a connection's watches is limited.
         if wanted && !self.watches.add(self.reader.watcher, path, modes) {
-            return Err(ErrorCode::THROTTLED_OP);
+            return Err(ErrorCode::SYSTEM_ERROR);
         }
         Ok(())
     }
@@ -414,7 +414,7 @@ pub fn serve_children(
     }
     if request.watch && !watches.add(reader.watcher, request.path, Modes::CHILD) {
         reply::discard_body(out, mark);
-        code = ErrorCode::THROTTLED_OP;
+        code = ErrorCode::SYSTEM_ERROR;
     }
     reply::finish(out, mark, state.last_zxid(), code);
     code
@@ -493,7 +493,7 @@ fn set_watches(
             if let Some(event) = missed(node).filter(|_| node.is_none_or(may_read)) {
                 reply::watch_event(out, Zxid(-1), event, path);
             } else if !watches.add(reader.watcher, path, modes) {
-                return Err(ErrorCode::THROTTLED_OP);
+                return Err(ErrorCode::SYSTEM_ERROR);
             }
         }
     }

@@ -73,7 +73,10 @@ impl Client {
         let first = codes().position(|code| code != ErrorCode::OK);
         let Some(index) = first else { return Ok(()) };
         let codes: Vec<_> = codes().collect();
-        let code = codes.get(index).copied().unwrap_or(ErrorCode::SYSTEM_ERROR);
+        let code = codes
+            .get(index)
+            .copied()
+            .unwrap_or(ErrorCode::RUNTIME_INCONSISTENCY);
         let call_info = CallInfo {
             operation: "multi",
             path: ops.path(index),

@@ -25,7 +25,7 @@ impl Preparer<'_> {
         let (tree, max) = (&self.state.tree, self.rules.max_tree_bytes);
         let used = self.used_bytes() + bytes;
         if used > max {
-            return Err(ErrorCode::THROTTLED_OP);
+            return Err(ErrorCode::SYSTEM_ERROR);
         }
         if let Some(quota) = self.state.enforced_quota(path) {
             // Compat: C-351 Apache ZooKeeper's quotas ignore names and ACLs.

@@ -529,8 +529,8 @@ fn a_tree_over_the_memory_limit_can_only_shrink() {
     fixture.ask(&create("/b", 0));
     fixture.settle();
     fixture.rules.max_tree_bytes = fixture.state.tree.memory();
-    assert_eq!(fixture.ask(&create("/c", 0)), ErrorCode::THROTTLED_OP);
-    assert_eq!(fixture.ask(&set_data("/a", -1)), ErrorCode::THROTTLED_OP);
+    assert_eq!(fixture.ask(&create("/c", 0)), ErrorCode::SYSTEM_ERROR);
+    assert_eq!(fixture.ask(&set_data("/a", -1)), ErrorCode::SYSTEM_ERROR);
     assert_eq!(fixture.ask(&delete("/b", -1)), ErrorCode::OK);
     fixture.settle();
     assert_eq!(fixture.ask(&create("/c", 0)), ErrorCode::OK);
@@ -560,7 +560,7 @@ fn over_the_memory_limit_only_acls_that_the_tree_has_can_be_set() {
     }
     fixture.settle();
     fixture.rules.max_tree_bytes = 0;
-    let (ok, refused) = (ErrorCode::OK, ErrorCode::THROTTLED_OP);
+    let (ok, refused) = (ErrorCode::OK, ErrorCode::SYSTEM_ERROR);
     for (path, others, expected) in [
         ("/c", 4, refused),
         ("/a", 1, refused),

@@ -109,7 +109,7 @@ impl Registration {
     /// Does the next part of the work, and appends missed events. Returns whether there is more.
     ///
     /// # Errors
-    /// THROTTLED_OP if the connection has too many watches, MARSHALLING_ERROR if a path is null.
+    /// SYSTEM_ERROR if the connection has too many watches, MARSHALLING_ERROR if a path is null.
     pub fn advance(
         &mut self,
         state: &State,
@@ -136,7 +136,7 @@ impl Registration {
             }
             for (path, modes) in &batch {
                 if !watches.add(reader.watcher, path, *modes) {
-                    return Err(ErrorCode::THROTTLED_OP);
+                    return Err(ErrorCode::SYSTEM_ERROR);
                 }
             }
             self.replayed += batch.len();

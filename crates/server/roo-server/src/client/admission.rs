@@ -262,7 +262,7 @@ impl<'a> ServeContext<'a> {
             self.warn(conn, tenant, "refused a watch", ("watches", max));
         }
         self.count_received(conn);
-        self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
+        self.refuse(slot, conn, header, ErrorCode::SYSTEM_ERROR);
         Admission::Rejected
     }
 

@@ -138,7 +138,7 @@ impl ServeContext<'_> {
         let watches = &mut self.io.watches;
         let mut more = registration.advance(self.state, watches, reader, request, out);
         if self.has_restored_too_many(slot, conn) {
-            more = Err(ErrorCode::THROTTLED_OP);
+            more = Err(ErrorCode::SYSTEM_ERROR);
         }
         self.work += registration.work;
         let paths = request.paths().take(SET_WATCHES_STEP).count();
@@ -154,7 +154,7 @@ impl ServeContext<'_> {
         let code = more.err().unwrap_or(ErrorCode::OK);
         reply::header_only(conn.output(self.buffer_pool), xid, zxid, code);
         self.record_reply(conn, op, xid, zxid, reply::HEADER_SIZE);
-        if code == ErrorCode::THROTTLED_OP {
+        if code == ErrorCode::SYSTEM_ERROR {
             // The client assumes that its watches are registered. Disconnect it, so that it
             // reconnects and sends them again.
             self.io.watches.remove_watcher(WatcherId(slot));
@@ -292,7 +292,7 @@ impl ServeContext<'_> {
         let zxid = state.last_zxid();
         if watch && !self.io.watches.add(WatcherId(slot), path, Modes::DATA) {
             let out = conn.output(self.buffer_pool);
-            reply::header_only(out, header.xid, zxid, ErrorCode::THROTTLED_OP);
+            reply::header_only(out, header.xid, zxid, ErrorCode::SYSTEM_ERROR);
             return self.finish_reply(conn, header, path, at, None);
         }
         let data = state.tree.data(node);

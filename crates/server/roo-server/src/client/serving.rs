@@ -703,7 +703,7 @@ impl ServeContext<'_> {
         // Reject the write if its audit line couldn't be written.
         if audit.is_some_and(|audit| audit.must_refuse(op)) {
             Counters::inc(&self.shared.stats.counters.audit_writes_refused);
-            self.refuse(slot, conn, header, ErrorCode::THROTTLED_OP);
+            self.refuse(slot, conn, header, ErrorCode::SYSTEM_ERROR);
             return;
         }
         let threshold = self.config.large_request_threshold;

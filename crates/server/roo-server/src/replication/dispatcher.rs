@@ -490,7 +490,7 @@ impl Deliveries for Dispatcher<'_> {
         self.applied += 1;
         self.work += APPLIED_WORK * changes.len().max(1);
         // Only the memory limit refuses transactions with this code.
-        if code == ErrorCode::THROTTLED_OP {
+        if code == ErrorCode::SYSTEM_ERROR {
             self.warn_of_memory(header);
         }
         if code == ErrorCode::QUOTA_EXCEEDED && conn.is_some() {

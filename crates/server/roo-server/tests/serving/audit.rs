@@ -400,13 +400,13 @@ fn writes_are_refused_while_their_lines_cannot_be_written() {
             let path = format!("/{written}");
             let reply = client.call(1, op::CREATE, &wire::create(&path, b"", 0));
             let error = reply.unwrap().error;
-            assert!([code::OK, code::THROTTLED_OP].contains(&error), "{error}");
+            assert!([code::OK, code::SYSTEM_ERROR].contains(&error), "{error}");
             written += usize::from(error == code::OK);
             error == expected
         });
         written
     };
-    create_until(code::THROTTLED_OP);
+    create_until(code::SYSTEM_ERROR);
     fs::remove_file(&file).unwrap();
     let written = create_until(code::OK);
     assert_eq!(call(&mut client, op::EXISTS, &wire::read("/0")), code::OK);

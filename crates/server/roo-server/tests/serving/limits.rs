@@ -29,7 +29,7 @@ fn the_watches_of_a_connection_are_limited() {
     let mut client = session(address);
 
     assert_eq!(watch(&mut client, "/a"), code::NO_NODE);
-    assert_eq!(watch(&mut client, "/b"), code::THROTTLED_OP);
+    assert_eq!(watch(&mut client, "/b"), code::SYSTEM_ERROR);
     assert_eq!(watch(&mut client, "/a"), code::NO_NODE, "it has this one");
     wait_for(address, "roo_watches", |n| n == 1);
     await_log("their share of memoryLimitBytes");

@@ -134,7 +134,7 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
     assert_eq!(watch(&mut one, "/app"), code::OK);
     assert_eq!(watch(&mut one, "/app/a"), code::NO_NODE);
     assert_eq!(watch(&mut other, "/app/a"), code::NO_NODE);
-    assert_eq!(watch(&mut other, "/app/b"), code::THROTTLED_OP);
+    assert_eq!(watch(&mut other, "/app/b"), code::SYSTEM_ERROR);
     assert_eq!(
         watch(&mut other, "/app/a"),
         code::NO_NODE,
@@ -160,7 +160,7 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
     ] {
         let mut body = Vec::new();
         request.encode_body(&mut body);
-        assert_eq!(call(&mut other, request.op(), &body), code::THROTTLED_OP);
+        assert_eq!(call(&mut other, request.op(), &body), code::SYSTEM_ERROR);
     }
     // Behind a write, the refusal comes in order.
     other
@@ -172,7 +172,7 @@ fn the_watches_of_a_subtree_are_limited_on_all_connections_together() {
     let replies = [next(&mut other), next(&mut other)];
     assert_eq!(replies[1].zxid, replies[0].zxid);
     let replies = replies.map(|reply| (reply.xid, reply.error));
-    assert_eq!(replies, [(2, code::OK), (3, code::THROTTLED_OP)]);
+    assert_eq!(replies, [(2, code::OK), (3, code::SYSTEM_ERROR)]);
     // What a client registers again after a reconnection is accepted.
     let mut resumed = Client::connect(address, &session(address).resumption()).unwrap();
     let again = Encoder::new()
@@ -217,9 +217,9 @@ fn limits_for_identities_come_and_go_with_the_configuration() {
     };
     server.reload(&with_limit);
     assert_eq!(watch(&mut client, "/2"), code::NO_NODE);
-    assert_eq!(watch(&mut client, "/3"), code::THROTTLED_OP);
+    assert_eq!(watch(&mut client, "/3"), code::SYSTEM_ERROR);
     let mut other = session(address);
-    assert_eq!(watch(&mut other, "/3"), code::THROTTLED_OP);
+    assert_eq!(watch(&mut other, "/3"), code::SYSTEM_ERROR);
     log_in(&mut other, "super:test");
     assert_eq!(watch(&mut other, "/3"), code::NO_NODE);
     server.reload(&ServerConfig::default());
@@ -288,7 +288,7 @@ fn the_watches_of_strangers_do_not_count_for_a_subtree() {
     assert_eq!(call(&mut owner, op::SET_DATA, &limits), code::OK);
     assert_eq!(watch(&mut owner, "/app/b"), code::NO_NODE);
     assert_eq!(watch(&mut owner, "/app/c"), code::NO_NODE);
-    assert_eq!(watch(&mut owner, "/app/d"), code::THROTTLED_OP);
+    assert_eq!(watch(&mut owner, "/app/d"), code::SYSTEM_ERROR);
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn multis_do_not_get_around_a_rate() {
     let mut client = session(address);
     for count in [6000, 101] {
         let refused = call(&mut client, op::MULTI, &writes(count));
-        assert_eq!(refused, code::THROTTLED_OP);
+        assert_eq!(refused, code::SYSTEM_ERROR);
     }
     assert_eq!(metric(address, "roo_tenant_requests_refused_/app"), 2);
     assert_eq!(call(&mut client, op::MULTI, &writes(100)), code::OK);
@@ -324,9 +324,9 @@ fn a_large_request_is_refused_until_the_last_one_is_paid_for() {
     // This takes the rate hours.
     let write = wire::set("/app", &vec![0; 500_000]);
     assert_eq!(call(&mut client, op::SET_DATA, &write), code::OK);
-    assert_eq!(call(&mut client, op::SET_DATA, &write), code::THROTTLED_OP);
+    assert_eq!(call(&mut client, op::SET_DATA, &write), code::SYSTEM_ERROR);
     let read = wire::read("/app");
-    assert_eq!(call(&mut client, op::GET_DATA, &read), code::THROTTLED_OP);
+    assert_eq!(call(&mut client, op::GET_DATA, &read), code::SYSTEM_ERROR);
     assert_eq!(call(&mut client, op::EXISTS, &read), code::OK);
     let limits = "/zookeeper/quota/app/zookeeper_limits";
     let raised = wire::set(limits, b"bytesPerSecond=1000000");
@@ -368,7 +368,7 @@ fn a_request_keeps_all_limits_that_apply_unless_it_is_the_superusers() {
     let requests = [writes("/strict", 101), writes("/free", 1001)];
     let mut client = session(address);
     for request in &requests {
-        assert_eq!(call(&mut client, op::MULTI, request), code::THROTTLED_OP);
+        assert_eq!(call(&mut client, op::MULTI, request), code::SYSTEM_ERROR);
     }
     await_log("refused a large request: /strict is limited to requestsPerSecond=10");
     await_log("everybody is limited to requestsPerSecond=100");
@@ -385,12 +385,12 @@ fn only_a_resumed_session_may_restore_more_watches_than_the_limit() {
     let restore = |client: &mut Client, path| call(client, op::SET_WATCHES, &watch_again(path));
     let (mut first, mut second) = (session(address), session(address));
     assert_eq!(restore(&mut first, "/app/a"), code::OK);
-    assert_eq!(restore(&mut second, "/app/b"), code::THROTTLED_OP);
+    assert_eq!(restore(&mut second, "/app/b"), code::SYSTEM_ERROR);
     wait_for(address, "roo_tenant_watches_/app", |n| n == 1);
 
     let mut resumed = Client::connect(address, &second.resumption()).unwrap();
     assert_eq!(restore(&mut resumed, "/app/b"), code::OK);
-    assert_eq!(restore(&mut resumed, "/app/c"), code::THROTTLED_OP);
+    assert_eq!(restore(&mut resumed, "/app/c"), code::SYSTEM_ERROR);
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn readers_have_limits_of_their_own() {
     assert_eq!(call(&mut owner, op::SET_ACL, &acl), code::OK);
     for client in [&mut reader, &mut owner] {
         assert_eq!(watch(client, "/app/a"), code::NO_NODE);
-        assert_eq!(watch(client, "/app/b"), code::THROTTLED_OP);
+        assert_eq!(watch(client, "/app/b"), code::SYSTEM_ERROR);
     }
     assert_eq!(metric(address, "roo_tenant_requests_readers:/app"), 2);
 }

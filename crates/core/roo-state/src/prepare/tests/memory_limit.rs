@@ -26,7 +26,7 @@ fn pending_writes_and_the_names_of_ancestors_count() {
     fixture.ask(&create(&parent, 0));
     assert_eq!(
         fill(&mut fixture, &parent, ""),
-        (8, ErrorCode::THROTTLED_OP)
+        (8, ErrorCode::SYSTEM_ERROR)
     );
     fixture.settle();
     assert!(fixture.state.tree.memory() <= 100_000);

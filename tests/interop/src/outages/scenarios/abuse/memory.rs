@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use roo_testkit::wire::code::{BAD_ARGUMENTS, NO_NODE, THROTTLED_OP};
+use roo_testkit::wire::code::{BAD_ARGUMENTS, NO_NODE, SYSTEM_ERROR};
 use roo_testkit::wire::{self, Client, Encoder, op, packet};
 
 use super::{Context, long_session};
@@ -73,7 +73,7 @@ pub(super) fn long_watches(context: &Context<'_>) -> Result<()> {
         let path = format!("/{number:07}{}", "x".repeat(BIG));
         match ask(&mut client, 3, &wire::read_and_watch(&path))? {
             NO_NODE => set += 1,
-            THROTTLED_OP => refused += 1,
+            SYSTEM_ERROR => refused += 1,
             other => anyhow::bail!("watch {number}: {other:?}"),
         }
     }
@@ -93,7 +93,7 @@ pub(super) fn full_tree(context: &Context<'_>) -> Result<()> {
             other => break other,
         }
     };
-    ensure!(refused == THROTTLED_OP, "{made} nodes, then {refused:?}");
+    ensure!(refused == SYSTEM_ERROR, "{made} nodes, then {refused:?}");
     for number in 0..2 {
         let delete = wire::delete(&format!("/n{number}"));
         ensure!(ask(&mut client, 2, &delete)? == 0, "cannot delete");
