@@ -31,6 +31,10 @@ const LINES: &[&str] = &[
     "znode.container.checkIntervalMs=500",
 ];
 
+/// A user who may only set one watch, and the line of zoo.cfg that says so.
+const LIMITED_USER: &str = "ann:secret";
+const LIMIT_LINE: &str = "clientLimit.ann=watches=1 for digest:ann:7RJfAeIvrl4zdj6sS2fXrQHDvHM=";
+
 /// Timeout for one client's program.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -216,6 +220,7 @@ fn main_matrix(
     let tls_lines = certificates.as_ref().map(|it| it.lines("ssl") + tls::LINES);
     let mut lines = LINES.to_vec();
     lines.extend(tls_lines.iter().flat_map(|text| text.lines()));
+    lines.extend((setting == Setting::Ensemble).then_some(LIMIT_LINE));
     let is_able = |client: &str| certificates.is_none() || tls::CLIENTS.contains(&client);
     let wanted = |client: &str| is_chosen(client) && is_able(client);
     for &(client, prepare) in PROGRAMS.iter().filter(|(client, _)| wanted(client)) {
@@ -229,6 +234,8 @@ fn main_matrix(
             if setting == Setting::Ensemble {
                 // Apache's server replays no events (C-330).
                 command.env("REPLAYS", "true");
+                // Nor can it limit a user's watches.
+                command.env("LIMITED_USER", LIMITED_USER);
             }
             if let Some(certificates) = &certificates {
                 certificates.equip(&mut command);

@@ -217,6 +217,30 @@ static void several(const char *all) {
   zookeeper_close(any);
 }
 
+static void on_first(zhandle_t *zh, int type, int new_state, const char *path, void *context) {
+  (void)zh; (void)new_state; (void)path;
+  int *first = context;
+  pthread_mutex_lock(&lock);
+  if (*first == 0) *first = type;
+  pthread_cond_broadcast(&changed);
+  pthread_mutex_unlock(&lock);
+}
+
+/* A watch above the user's limit is an ordinary error, and the connection goes on. */
+static void limit(const char *hosts, const char *user) {
+  int first = 0;
+  struct Stat stat;
+  zhandle_t *zh = open_session(hosts, 10000, NULL);
+  check("session with a limit", await(&state, ZOO_CONNECTED_STATE));
+  zoo_add_auth(zh, "digest", user, (int)strlen(user), NULL, NULL);
+  zoo_wexists(zh, "/limit", on_first, &first, &stat);
+  check("watch above the limit", zoo_exists(zh, "/", 1, &stat) == ZSYSTEMERROR);
+  zoo_create(zh, "/limit", "", 0, &ZOO_OPEN_ACL_UNSAFE, ZOO_EPHEMERAL, NULL, 0);
+  /* A disconnection would have reached the watcher first. */
+  check("still connected", await(&first, ZOO_CREATED_EVENT));
+  zookeeper_close(zh);
+}
+
 int main(int argc, char **argv) {
   if (argc < 5) return 2;
   zoo_set_debug_level(ZOO_LOG_LEVEL_ERROR);
@@ -230,5 +254,6 @@ int main(int argc, char **argv) {
   zookeeper_close(zh);
   reconnection(argv[1], argv[2], argv[3]);
   several(argv[4]);
+  if (getenv("LIMITED_USER")) limit(argv[1], getenv("LIMITED_USER"));
   return 0;
 }

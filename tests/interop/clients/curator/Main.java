@@ -2,6 +2,7 @@ import java.net.Socket;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -16,6 +17,8 @@ import org.apache.curator.retry.ExponentialBackoffRetry;
 import org.apache.zookeeper.AddWatchMode;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.WatchedEvent;
+import org.apache.zookeeper.Watcher;
 
 /** Curator against a server: CONNECT PROXY CONTROL ALL. Prints one line per case. */
 public class Main {
@@ -130,6 +133,26 @@ public class Main {
         }
     }
 
+    /** A watch above the user's limit is an ordinary error, and the connection goes on. */
+    static void limit(String connect, String user) throws Exception {
+        // The tracker would use up the only watch.
+        try (CuratorFramework client = CuratorFrameworkFactory.builder().authorization("digest", user.getBytes())
+                .connectString(connect).ensembleTracker(false).retryPolicy(new ExponentialBackoffRetry(100, 5)).build()) {
+            client.start();
+            CompletableFuture<WatchedEvent> first = new CompletableFuture<>();
+            client.checkExists().usingWatcher((Watcher) first::complete).forPath("/limit");
+            try {
+                client.checkExists().watched().forPath("/");
+                check("watch above the limit", false);
+            } catch (KeeperException e) {
+                check("watch above the limit (" + e.code() + ")", e.code() == KeeperException.Code.SYSTEMERROR);
+            }
+            client.create().withMode(CreateMode.EPHEMERAL).forPath("/limit");
+            // A disconnection would have reached the watcher first.
+            check("still connected", first.get(PATIENCE, TimeUnit.SECONDS).getType() == Watcher.Event.EventType.NodeCreated);
+        }
+    }
+
     /** What is written at one server is read at each, behind a sync. */
     static void several(String all) throws Exception {
         List<CuratorFramework> each = new ArrayList<>();
@@ -157,6 +180,7 @@ public class Main {
             caches(one, two);
             several(args[3]);
             if (System.getenv("REPLAYS") != null) replay(args[0], args[1], args[2]);
+            if (System.getenv("LIMITED_USER") != null) limit(args[0], System.getenv("LIMITED_USER"));
         } catch (Exception e) {
             e.printStackTrace();
             check("to the end", false);

@@ -114,6 +114,20 @@ func several(hosts []string) {
 	}
 }
 
+// A watch above the user's limit is an ordinary error, and the connection goes on.
+func limit(connect, user string) {
+	conn, events := open(connect)
+	conn.AddAuth("digest", []byte(user))
+	conn.ExistsW("/limit")
+	_, _, _, err := conn.ExistsW("/")
+	// This client has no name for SystemError.
+	check("watch above the limit", fmt.Sprint(err) == "unknown error: -1", err)
+	_, err = conn.Create("/limit", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
+	// A disconnection would come first among the session's events.
+	check("still connected", err == nil && fired(events, zk.EventNodeCreated, "/limit"), err)
+	conn.Close()
+}
+
 func main() {
 	connect, proxy, control := os.Args[1], os.Args[2], os.Args[3]
 	everybody := zk.WorldACL(zk.PermAll)
@@ -206,4 +220,7 @@ func main() {
 	relayed.Close()
 	conn.Close()
 	several(strings.Split(os.Args[4], ","))
+	if user := os.Getenv("LIMITED_USER"); user != "" {
+		limit(connect, user)
+	}
 }

@@ -222,6 +222,19 @@ public class Main {
         writer.close();
     }
 
+    /** A watch above the user's limit is an ordinary error, and the connection goes on. */
+    static void limit(String connect, String user) throws Exception {
+        Session session = new Session();
+        ZooKeeper zk = open(connect, session);
+        zk.addAuthInfo("digest", user.getBytes());
+        Events born = new Events();
+        zk.exists("/limit", born);
+        refused("watch above the limit", KeeperException.Code.SYSTEMERROR, () -> zk.exists("/", born));
+        zk.create("/limit", null, Ids.OPEN_ACL_UNSAFE, CreateMode.EPHEMERAL);
+        check("still connected", born.next(EventType.NodeCreated, "/limit") && session.states.isEmpty());
+        zk.close();
+    }
+
     /** What is written at one server is read at each, behind a sync. */
     static void several(String all) throws Exception {
         ZooKeeper any = open(all, new Session());
@@ -255,6 +268,7 @@ public class Main {
             zk.close();
             several(args[3]);
             if (System.getenv("REPLAYS") != null) replay(args[0], args[1], args[2], args[3]);
+            if (System.getenv("LIMITED_USER") != null) limit(args[0], System.getenv("LIMITED_USER"));
         } catch (Exception e) {
             e.printStackTrace();
             check("to the end", false);

@@ -329,6 +329,21 @@ def several_servers(zk, at):
         other.close()
 
 
+def watch_above_the_limit(zk, at):
+    born, states = Seen(), []
+    zk.add_auth("digest", os.environ["LIMITED_USER"])
+    zk.add_listener(states.append)
+    zk.exists(at, watch=born)
+    refused(ex.SystemZookeeperError, zk.exists, "/", watch=born)
+    zk.create(at, ephemeral=True)
+    born.expect((EventType.CREATED, at))
+    assert not states, states
+
+
+if "LIMITED_USER" in os.environ:
+    case(watch_above_the_limit)
+
+
 def main():
     for run in CASES:
         zk = client()

@@ -54,6 +54,19 @@ async function several() {
   for (const zk of [anywhere, ...each]) zk.close();
 }
 
+// A watch above the user's limit is an ordinary error, and the connection goes on.
+async function limit(user) {
+  const zk = await open(connect);
+  zk.addAuthInfo('digest', Buffer.from(user));
+  const states = [];
+  zk.on('state', (state) => states.push(state));
+  const born = new Promise((resolve) => zk.exists('/limit', resolve, () => {}));
+  await refused('watch above the limit', Exception.SYSTEM_ERROR, call(zk, 'exists', '/', () => {}));
+  await call(zk, 'create', '/limit', null, CreateMode.EPHEMERAL);
+  check('still connected', (await born).getType() === Event.NODE_CREATED && states.length === 0, states);
+  zk.close();
+}
+
 async function main() {
   const zk = await open(connect);
   check('connect', zk.getSessionTimeout() === 10000, zk.getSessionTimeout());
@@ -103,6 +116,7 @@ async function main() {
   relayed.close();
   zk.close();
   await several();
+  if (process.env.LIMITED_USER) await limit(process.env.LIMITED_USER);
 }
 
 main().catch((error) => check('to the end', false, error.stack || error)).finally(() => process.exit(0));

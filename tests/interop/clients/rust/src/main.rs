@@ -82,7 +82,26 @@ async fn run(arguments: &[String]) -> Result<(), Error> {
     }
     check("the same session", back && relayed.session_id() == session);
     check("ephemeral still there", client.check_stat("/live").await?.is_some());
+    if let Ok(user) = std::env::var("LIMITED_USER") {
+        limit(&arguments[1], &user).await?;
+    }
     several(&arguments[4]).await
+}
+
+/// A watch above the user's limit is an ordinary error, and the connection goes on.
+async fn limit(connect: &str, user: &str) -> Result<(), Error> {
+    let client = Client::connect(connect).await?;
+    client.auth("digest", user.as_bytes()).await?;
+    let mut states = client.state_watcher();
+    let (_, watcher) = client.check_and_watch_stat("/limit").await?;
+    let refused = client.check_and_watch_stat("/").await.err();
+    // This client has no name for SystemError.
+    check("watch above the limit", refused == Some(Error::UnexpectedErrorCode(-1)));
+    client.create("/limit", b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await?;
+    let born = watcher.changed().await.event_type == EventType::NodeCreated;
+    let unchanged = tokio::time::timeout(Duration::ZERO, states.changed()).await.is_err();
+    check("still connected", born && unchanged);
+    Ok(())
 }
 
 /// A write on one server must be visible on every server after a sync.
