@@ -50,7 +50,8 @@ persistence:
     storageClass: ""
     size: 10Gi
 
-# The server uses at most four fifths of the memory limit for its data and connections.
+# The server uses at most four fifths of the memory limit for its data and connections. This limit and
+# the volume above suffice for 1,000,000 nodes of 100 bytes; see "Sizing" on the book's page "Deploying".
 resources:
   requests:
     cpu: 250m

@@ -243,7 +243,7 @@ impl Storage {
             &|_| false,
         )?;
         let node = startup.load(&mut loaded)?;
-        let (node, mut worker) = node.finish(TreeSummary {
+        let (node, worker) = node.finish(TreeSummary {
             nodes: loaded.entries.len(),
             is_untouched: loaded.entries.is_empty(),
         })?;
@@ -288,7 +288,6 @@ impl Storage {
             max_batch_records: 1000,
             min_free_bytes: 512,
             snapshot_compression: Compression::Plain,
-            purge: Some(PURGE),
             member: (!options.is_standalone).then_some(member),
         }
     }

@@ -166,7 +166,7 @@ async fn check(
     let mut findings = health::findings(&status);
     findings.extend(health::preflight_findings(&status));
     let config = old_config.config.as_ref();
-    findings.extend(resources::findings(&status, &stats, config));
+    findings.extend(resources::findings(&stats, config));
     findings.extend(defaults::findings(&status, &stats, config));
     findings.extend(old_config.findings);
     let success_text = if migrated_count(&status) == status.servers.len() {

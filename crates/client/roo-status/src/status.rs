@@ -161,6 +161,8 @@ pub struct Disk {
 pub struct TreeMemory {
     pub used_bytes: u64,
     pub limit_bytes: u64,
+    /// The `memoryLimitBytes` that would leave the znodes room to grow.
+    pub advised_limit_bytes: u64,
 }
 
 impl TreeMemory {

@@ -218,6 +218,14 @@ impl Replica {
         &self.server.sessions
     }
 
+    /// The bytes of the tree's memory that clients' connections may use: half of what is free, and what
+    /// the nodes have paid in advance for lists of their names.
+    #[must_use]
+    pub fn memory_for_clients(&self, state: &State) -> u64 {
+        let (tree, limit) = (&state.tree, self.server.config.prepare.max_tree_bytes);
+        limit.saturating_sub(tree.used_memory(limit)) / 2 + tree.list_bytes()
+    }
+
     /// The number of pending requests and handshakes.
     #[must_use]
     pub fn outstanding(&self) -> usize {

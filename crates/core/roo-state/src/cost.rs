@@ -1,7 +1,7 @@
 //! What data costs in memory. The memory limit and the quotas of tenants both use these numbers.
 //!
-//! A cost is an upper estimate in bytes. It includes what a node needs later: when it's changed, written
-//! to a snapshot, or deleted.
+//! A cost is an upper estimate in bytes. It includes what a node needs later: when it's changed, listed,
+//! written to a snapshot, or deleted.
 
 use roo_proto::acl::Acl;
 
@@ -45,5 +45,39 @@ pub(crate) const fn of_acl_entries(count: usize, string_bytes: usize) -> u64 {
 /// How much memory of deleted and overwritten nodes doesn't count towards the tree's `limit`. It must fit
 /// beside the program into what `memoryLimitBytes` leaves of a container.
 pub(crate) const fn spare_allowance(limit: u64) -> u64 {
-    limit / 8
+    limit / 16
+}
+
+/// How far locks and elections may exceed the tree's `limit`.
+pub(crate) const fn coordination_reserve(limit: u64) -> u64 {
+    limit / 64
+}
+
+/// The size of a tree, as the four-letter word `mntr` reports it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TreeSize {
+    pub nodes: u64,
+    pub ephemerals: u64,
+    /// The total size of all paths and data.
+    pub bytes: u64,
+}
+
+impl TreeSize {
+    /// The tree's cost, if its nodes share a few ACLs, and names have up to 64 bytes on average.
+    #[must_use]
+    pub fn cost(self) -> u64 {
+        let names = self.bytes.min(64 * self.nodes);
+        let parents = self
+            .ephemerals
+            .min(self.nodes.saturating_sub(self.ephemerals));
+        of_nodes(self.nodes, self.ephemerals, self.bytes + names) + parents * ENDING_PARENT_BYTES
+    }
+
+    /// The approximate size of a snapshot without compression, in bytes.
+    #[must_use]
+    pub const fn snapshot_bytes(self) -> u64 {
+        /// Two lengths, the ACL's number, and the stat. Java: `DataNode.serialize`.
+        const RECORD_BYTES: u64 = 4 + 4 + 8 + 60;
+        self.bytes + self.nodes * RECORD_BYTES
+    }
 }

@@ -9,7 +9,7 @@
 //! - [`access`], `permissions`, `acl_index`, [`id_index`] and `distinguished_name`: access control
 //! - [`prepare`] and [`pending`]: turning requests into transactions
 //! - [`apply`][]: applying transactions
-//! - `cost`: what data costs in memory; [`progress`][]: signs of life during long work
+//! - [`cost`][]: what data costs in memory; [`progress`][]: signs of life during long work
 //! - [`quota`] and [`expiry`]: quotas, containers and TTL nodes
 //! - [`read`] and [`listing`]: read requests
 //! - [`watch`][]: watches
@@ -26,7 +26,7 @@ mod acl_index;
 pub mod acl_table;
 pub mod apply;
 pub mod change_buffer;
-mod cost;
+pub mod cost;
 mod digest;
 mod distinguished_name;
 pub mod expiry;

@@ -28,7 +28,27 @@ impl Listing {
     /// Starts collecting a node's children.
     #[must_use]
     pub fn new(state: &State, node: NodeId) -> Self {
-        let mut names = Vec::new();
+        Self::with_capacity(state, node, 0)
+    }
+
+    /// The size in bytes of the list of a node's children.
+    #[must_use]
+    pub fn size(state: &State, node: NodeId) -> usize {
+        state
+            .tree
+            .children(node)
+            .fold(4, |sum, name| sum + 4 + name.len())
+    }
+
+    /// Like [`Self::new`], for a list of about `bytes`. A buffer that grows can take twice as much.
+    #[must_use]
+    pub fn with_capacity(state: &State, node: NodeId, bytes: usize) -> Self {
+        // More children may be created meanwhile.
+        Self::in_buffer(state, node, Vec::with_capacity(bytes + bytes / 64))
+    }
+
+    fn in_buffer(state: &State, node: NodeId, mut names: Vec<u8>) -> Self {
+        names.clear();
         jute::put_count(&mut names, state.tree.num_children(node) as usize);
         Self {
             node,
@@ -45,7 +65,7 @@ impl Listing {
             let restarts = self.restarts + 1;
             *self = Self {
                 restarts,
-                ..Self::new(state, node)
+                ..Self::in_buffer(state, node, core::mem::take(&mut self.names))
             };
         }
         for _ in 0..limit {
@@ -68,6 +88,12 @@ impl Listing {
     #[must_use]
     pub const fn names(&self) -> &Vec<u8> {
         &self.names
+    }
+
+    /// Like [`Self::names`], without a copy.
+    #[must_use]
+    pub fn into_names(self) -> Vec<u8> {
+        self.names
     }
 }
 

@@ -338,8 +338,7 @@ impl Preparer<'_> {
         let op = QuotaOp::Create { bytes, ephemeral };
         quota::check_text(&full_path, create.data)?;
         quota::check(self.state, &self.overlay.usage, &full_path, op)?;
-        let cost = crate::cost::of_nodes(1, ephemeral.into(), (full_path.len() + bytes) as u64);
-        self.reserve(&full_path, cost + memory_limit::acl_growth(&acl))?;
+        self.reserve_node(&full_path, bytes, &acl, kind)?;
         // Compat: C-224 the counter wraps around, where Apache ZooKeeper's stays at `i32::MAX`.
         let next = parent.stat.cversion.wrapping_add(1);
         let overflows = next == i32::MIN && self.overlay.may_overflow;
@@ -495,7 +494,7 @@ impl Preparer<'_> {
         quota::check_text(path, data)?;
         quota::check(self.state, &self.overlay.usage, path, op)?;
         let version = next_version(node.stat.version, version)?;
-        self.reserve(path, self.data_growth(node.data_length, new_bytes))?;
+        self.reserve_data(path, node.data_length, new_bytes)?;
         self.stage_usage(path, op.usage());
         self.stage_data(path, node, data, version);
         Ok(Txn::SetData {
@@ -540,7 +539,7 @@ impl Preparer<'_> {
         let mut node = self.node(path)?;
         self.check_permission(&node, PERM_ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
-        self.reserve(path, memory_limit::acl_growth(&acl))?;
+        self.reserve_acl(path, &acl)?;
         node.stat.aversion = version;
         node.acl = PendingAcl::new(&acl);
         self.overlay.stage(path, Some(node));

@@ -15,6 +15,7 @@ use roo_proto::stat::StatPersisted;
 use crate::acl_table::AclId;
 use crate::change_buffer::ChangeBuffer;
 use crate::change_buffer::fingerprints::UNKNOWN_TIME;
+use crate::cost::TreeSize;
 use crate::quota::Quotas;
 use crate::rules::Rules;
 use crate::tree::{NewNode, ROOT, Tree};
@@ -253,9 +254,12 @@ impl State {
     /// Estimates the size in bytes of an uncompressed snapshot.
     #[must_use]
     pub fn snapshot_bytes(&self) -> u64 {
-        /// Two lengths, the ACL's number, and the stat. Java: `DataNode.serialize`.
-        const NODE_BYTES: u64 = 4 + 4 + 8 + 60;
-        self.tree.data_size() + self.tree.node_count() as u64 * NODE_BYTES
+        let size = TreeSize {
+            nodes: self.tree.node_count() as u64,
+            ephemerals: self.ephemeral_count() as u64,
+            bytes: self.tree.data_size(),
+        };
+        size.snapshot_bytes()
     }
 
     /// The number of ephemeral nodes.

@@ -66,6 +66,8 @@ pub struct Tree {
     pub(crate) stat_hash: u64,
     /// The total size of all paths and data.
     bytes: u64,
+    /// The total size of all names.
+    name_bytes: u64,
     ephemerals: BTreeMap<SessionId, BTreeSet<NodeId>>,
     ephemeral_count: usize,
     /// Containers and TTL nodes.
@@ -130,6 +132,7 @@ impl Tree {
             rules,
             stat_hash: 0,
             bytes: 1,
+            name_bytes: 0,
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
             expirable: BTreeSet::new(),
@@ -524,6 +527,7 @@ impl Tree {
         self.extras.set_stat(&mut node, &new.stat);
         self.bytes += (new.path.len() + node.data_len()) as u64;
         let id = NodeId(self.nodes.insert(node));
+        self.name_bytes += name.len() as u64;
         self.live += 1;
         self.digest = self.digest.wrapping_add(self.digest_of(id));
         if is_counted {
@@ -635,6 +639,7 @@ impl Tree {
         self.bytes -= (path_bytes + self.at(id).data_len()) as u64;
 
         let node = self.nodes.at_mut(id.0);
+        self.name_bytes -= node.name_len() as u64;
         self.acls.release(node.acl);
         self.blobs.release(node.blob);
         self.extras.release(node);

@@ -3,33 +3,52 @@
 //! Each I/O thread counts the memory of its own connections and reports it only after a large
 //! change, so counting costs nothing per request.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::log_limiter::LogLimiter;
 
 const MIB: usize = 1 << 20;
 
-/// Buffers get half of a limit up to this size, and a quarter of the rest.
+/// What a full tree leaves for connections and writes in progress, besides 1/32 of the limit. With
+/// more, the tree would hold less than in Apache ZooKeeper.
+const BUFFER_BYTES: u64 = 24 << 20;
+
+/// Beyond a limit of this size, single buffers grow half as fast as the limit.
 const SMALL_SERVER_BYTES: u64 = 512 << 20;
 
 /// Buffers are never smaller than with this limit, because the largest request must fit.
 const SMALLEST_SERVER_BYTES: usize = 128 * MIB;
 
-/// The size of everything that clients can fill, in bytes.
+/// The default limit in a container, or on a machine, with this much memory. The rest is for the program,
+/// its allocator, and short-lived buffers.
+#[must_use]
+pub const fn limit_for_container(bytes: u64) -> u64 {
+    bytes / 5 * 4
+}
+
+/// The inverse of [`limit_for_container`].
+#[must_use]
+pub const fn container_for_limit(limit: u64) -> u64 {
+    limit.div_ceil(4).saturating_mul(5)
+}
+
+/// The size of everything that clients can fill, in bytes. `tree`, `connections` and `unsynced` add up to
+/// the limit. The other fields bound single buffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
     /// The whole process.
     pub limit: u64,
     /// The nodes and their ACLs, and the history of changes.
     pub tree: u64,
-    /// The buffers, requests in flight and watches of all connections.
+    /// The buffers, requests in flight and watches of all connections, while the tree is full. See
+    /// [`Memory::lend`].
     pub connections: usize,
-    /// One connection's watches. It's less than `connections`, so that a single client gets an error
-    /// instead of being closed.
+    /// One connection's watches.
     pub watches: usize,
     /// The sessions that clients have left behind at this server.
     pub abandoned_sessions: usize,
-    /// One reply with a list of children, or with the results of a multiRead.
+    /// The reply to a multiRead. A longer list of children needs a [`ListPermit`].
     pub reply: usize,
     /// The paths in the response to an admin command such as `dump`.
     pub listing: usize,
@@ -63,16 +82,11 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Divides `limit` bytes; 0 means four fifths of the container's or the machine's memory.
-    /// `request_bytes` is the size of the largest request.
+    /// Divides `limit` bytes. `request_bytes` is the size of the largest request.
     #[must_use]
     pub fn new(limit: u64, request_bytes: usize) -> Self {
-        let limit = if limit > 0 {
-            limit
-        } else {
-            roo_os::memory::available().map_or(u64::MAX, |bytes| bytes / 5 * 4)
-        };
-        // The shares below add up to half of this.
+        let buffers = limit / 32 + BUFFER_BYTES;
+        let third = usize::try_from(buffers / 3).unwrap_or(usize::MAX / 3);
         let base = limit - limit.saturating_sub(SMALL_SERVER_BYTES) / 2;
         let scale = usize::try_from(base)
             .unwrap_or(usize::MAX)
@@ -81,8 +95,8 @@ impl MemoryBudget {
         let requests = |count: usize| request_bytes.max(MIB).saturating_mul(count);
         Self {
             limit,
-            tree: limit - base / 2,
-            connections: (scale / 16 * 3).max(requests(4)),
+            tree: limit - buffers.min(limit / 2),
+            connections: (2 * third).max(requests(4)),
             watches: scale / 8,
             abandoned_sessions: share(64, 64),
             reply: (scale / 16).max(requests(1)),
@@ -92,7 +106,7 @@ impl MemoryBudget {
             outbox: share(16, 128),
             large_writes: share(64, 256),
             commit_log: share(32, 64),
-            unsynced: share(8, 2048),
+            unsynced: third.min(2048 * MIB),
             send_queue: share(8, 256).max(requests(8)),
             storage_queue: share(32, 64),
             receive_queue: share(128, 8),
@@ -102,6 +116,12 @@ impl MemoryBudget {
             audit_queue: share(64, 16),
         }
     }
+
+    /// Takes the buffers of the HTTP API from the tree's share.
+    pub fn reserve_api(&mut self) {
+        let api = 4 * self.api_messages + 2 * self.api_queues + self.api_streams;
+        self.tree = self.tree.saturating_sub(api as u64).max(self.limit / 2);
+    }
 }
 
 /// Tracks how much of the budget the connections use.
@@ -110,6 +130,10 @@ pub struct Memory {
     pub budget: MemoryBudget,
     /// Bytes used by the buffers, requests in flight and watches of all connections.
     connection_bytes: AtomicUsize,
+    /// What connections may use at the moment.
+    connection_limit: AtomicUsize,
+    /// The bytes of all [`ListPermit`]s.
+    list_bytes: Arc<AtomicUsize>,
     /// Rate-limits the warning that a write was refused for lack of memory.
     pub write_warning: LogLimiter,
     /// Rate-limits the warning that a connection was closed for lack of memory.
@@ -122,6 +146,8 @@ impl Memory {
         Self {
             budget,
             connection_bytes: AtomicUsize::new(0),
+            connection_limit: AtomicUsize::new(budget.connections),
+            list_bytes: Arc::default(),
             write_warning: LogLimiter::default(),
             close_warning: LogLimiter::default(),
         }
@@ -137,6 +163,37 @@ impl Memory {
             .saturating_sub(tree_bytes.saturating_add(connection_bytes))
     }
 
+    /// Lets connections use `bytes` beyond their share, because the tree doesn't need them now.
+    pub fn lend(&self, bytes: u64) {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let limit = self.budget.connections.saturating_add(bytes);
+        // All I/O threads read this value, so each write costs them a cache miss.
+        if limit.abs_diff(self.connection_limit()) > MIB / 16 {
+            self.connection_limit.store(limit, Ordering::Relaxed);
+        }
+    }
+
+    /// The bytes that all connections together may use.
+    #[must_use]
+    #[inline]
+    pub fn connection_limit(&self) -> usize {
+        self.connection_limit.load(Ordering::Relaxed)
+    }
+
+    /// Admits a long list of `bytes`, unless other connections leave no room for it. Permits are counted
+    /// separately, because each I/O thread could build a list before it reports its memory.
+    #[must_use]
+    pub fn admit_list(&self, bytes: usize) -> Option<ListPermit> {
+        let others = self.list_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let permit = ListPermit {
+            bytes,
+            total: Arc::clone(&self.list_bytes),
+        };
+        let reported = self.connection_bytes.load(Ordering::Relaxed);
+        let used = reported.max(others + self.budget.connections / 2);
+        (used + bytes <= self.connection_limit()).then_some(permit)
+    }
+
     /// Records that a thread's connections use `after` bytes instead of `before`.
     #[inline]
     pub fn update_connection_bytes(&self, before: usize, after: usize) {
@@ -148,7 +205,7 @@ impl Memory {
     #[must_use]
     #[inline]
     pub fn is_low(&self) -> bool {
-        self.connection_bytes.load(Ordering::Relaxed) > self.budget.connections / 4 * 3
+        self.connection_bytes.load(Ordering::Relaxed) > self.connection_limit() / 4 * 3
     }
 
     /// By how many bytes connections exceed their share.
@@ -157,7 +214,28 @@ impl Memory {
     pub fn excess_bytes(&self) -> usize {
         self.connection_bytes
             .load(Ordering::Relaxed)
-            .saturating_sub(self.budget.connections)
+            .saturating_sub(self.connection_limit())
+    }
+}
+
+/// The right to keep a long list of children in memory, until this is dropped.
+#[derive(Debug)]
+pub struct ListPermit {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+}
+
+impl ListPermit {
+    /// The size of the list.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Drop for ListPermit {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -167,23 +245,42 @@ mod tests {
 
     #[test]
     fn the_shares_add_up_to_the_limit() {
-        for mib in [320, 512, 3000, 100_000] {
+        for mib in [200, 512, 3000, 100_000] {
             let it = MemoryBudget::new(mib << 20, MIB);
-            let api = 4 * it.api_messages + 2 * it.api_queues + it.api_streams;
-            let buffers = it.connections + it.unsynced + it.receive_queue + api;
-            assert!(it.tree + buffers as u64 <= it.limit, "{it:?}");
-            assert!(it.tree >= it.limit / 2, "{it:?}");
+            assert!(
+                it.tree + (it.connections + it.unsynced) as u64 <= it.limit,
+                "{it:?}"
+            );
+            assert!(it.tree >= it.limit / 6 * 5, "{it:?}");
         }
+    }
+
+    /// Connections have 24 MiB of their own, and as much from the tree.
+    fn memory() -> Memory {
+        let memory = Memory::new(MemoryBudget::new(384 << 20, MIB));
+        memory.lend(24 << 20);
+        memory
     }
 
     #[test]
     fn clients_slow_down_before_any_is_closed() {
-        let memory = Memory::new(MemoryBudget::new(256 << 20, MIB));
+        let memory = memory();
         memory.update_connection_bytes(0, 49 * MIB);
         assert_eq!((memory.is_low(), memory.excess_bytes()), (true, MIB));
         memory.update_connection_bytes(49 * MIB, 37 * MIB);
         assert_eq!((memory.is_low(), memory.excess_bytes()), (true, 0));
         memory.update_connection_bytes(37 * MIB, 36 * MIB);
         assert!(!memory.is_low());
+        memory.lend(0);
+        assert_eq!(memory.excess_bytes(), 12 * MIB, "the tree has filled up");
+    }
+
+    #[test]
+    fn long_lists_leave_room_for_other_connections() {
+        let memory = memory();
+        let first = memory.admit_list(30 * MIB).unwrap();
+        assert!(memory.admit_list(7 * MIB).is_none());
+        drop(first);
+        assert!(memory.admit_list(36 * MIB).is_some());
     }
 }

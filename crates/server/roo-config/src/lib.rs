@@ -10,6 +10,7 @@
 //! - [`keys`][]: lists and documents all keys
 //! - [`properties`][]: reads the file, and `shell` the scripts of an Apache installation
 //! - [`parse`][]: builds a [`ServerConfig`]
+//! - [`sizing`][]: the memory limit, and the memory and disks that some data needs
 //! - [`exposure`][]: what a configuration leaves open
 //! - [`dynamic`][]: the files that record changes of the ensemble
 //! - [`encryption_keys`] and [`peer_certificates`]: the secrets that settings name
@@ -40,6 +41,7 @@ pub mod properties;
 pub(crate) mod read;
 pub mod scrub;
 mod shell;
+pub mod sizing;
 pub mod table;
 pub mod throttling;
 pub mod traces;
@@ -101,7 +103,9 @@ settings! {
         /// The address for clients.
         client_address: Option<SocketAddr> = Some(SocketAddr::from(([127, 0, 0, 1], DEFAULT_PORT))),
         /// The sizes that follow from `memoryLimitBytes`.
-        memory: MemoryBudget = MemoryBudget::new(0, 0),
+        memory: MemoryBudget = MemoryBudget::new(sizing::available_limit(), 0),
+        /// The maximum heap size in the Java flags (`-Xmx`), in bytes.
+        java_heap_bytes: Option<u64> = None,
         /// Whether an autopurge key is set.
         is_purge_configured: bool = false,
         /// Whether the operator has set `snapCount`.
@@ -284,7 +288,8 @@ settings! {
         /// Subtrees whose limits for requests and watches are enforced. 0 means no limit.
         "maxTenantSubtrees" => max_tenant_subtrees: usize = 256, ceiling;
         /// Memory that the server may use, such as `800M`. The limit for znodes and the sizes of all buffers
-        /// follow from it. By default four fifths of the container's or the machine's memory.
+        /// follow from it. By default four fifths of the container's or the machine's memory, or a little
+        /// more than `-Xmx` in the Java flags if that is less.
         "memoryLimitBytes" => memory_limit_bytes: u64 = 0, size, "0: automatic";
         /// Format of log lines: `text` or `json`.
         "logFormat" => log_format: LogFormat = LogFormat::Text, one_of(LOG_FORMATS), "text";

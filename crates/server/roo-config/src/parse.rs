@@ -6,7 +6,6 @@ use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use roo_base::memory::MemoryBudget;
 use roo_proto::ensemble::{ClientAddress, Member, decimal_host};
 use roo_proto::feature::MissingFeature;
 use roo_proto::four_letter_word::FourLetterWord;
@@ -319,7 +318,8 @@ impl Settings {
         let purge_keys = ["autopurge.snapRetainCount", "autopurge.purgeInterval"];
         config.is_purge_configured = purge_keys.iter().any(|key| self.text(key).is_some());
         config.is_snap_count_configured = self.text("snapCount").is_some();
-        config.memory = MemoryBudget::new(config.memory_limit_bytes, config.jute_max_buffer);
+        config.java_heap_bytes = self.java.heap_bytes;
+        config.memory = config.memory_budget(config.memory_limit());
         config.audit.queue_bytes = config.memory.audit_queue;
         let my_member = self.ensemble(&mut config)?;
         self.peer_security(&mut config)?;

@@ -229,7 +229,8 @@ export default {
   "if the ensemble's data is lost or deleted now, the latest changes can't be restored":
     '如果集群的数据此时丢失或被删除，最近的变更将无法恢复',
   'fix the backup storage, or correct backup.url or the credentials': '修复备份存储，或更正 backup.url 或凭据',
-  '{servers}: znodes use {used} of memory; their limit is {limit}': '{servers}：znode 占用了 {used} 内存，上限为 {limit}',
+  '{servers}: znodes use {used} {unit} of their {text}, and need {setting} to grow':
+    '{servers}：znode 占用了 {used} {unit} 内存，上限为 {text}；继续增长需要 {setting}',
   'at the limit, writes that add nodes or data are refused': '达到上限后，新增节点或数据的写入会被拒绝',
   'delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes': '删除节点（roo du 可列出最大的子树），或调高 memoryLimitBytes',
   '{servers} has {open} open files; the limit is {max}': '{servers} 打开了 {open} 个文件，上限为 {max}',

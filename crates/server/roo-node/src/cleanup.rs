@@ -56,7 +56,7 @@ const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
 /// only the backup needs, and then one generation after the other, that is, a snapshot and its logs.
 ///
 /// A restart needs the newest snapshot and the logs after it, so those always stay. Older generations
-/// only go if `is_intact` confirms that snapshot.
+/// only go if `is_intact` confirms one of the snapshots that stay.
 ///
 /// # Errors
 /// If a file can't be read or removed.
@@ -69,12 +69,15 @@ pub fn purge_retained(
     mut is_intact: impl FnMut(&SnapshotFile) -> bool,
 ) -> Result<PurgeReport, StoreError> {
     let needs_space = |it: &Volume| it.is_critical() && it.used() >= MIN_RECLAIMED_BYTES;
-    let snapshots = list_snapshots(disk, &dir.snapshots)?;
+    let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
+    snapshots.retain(|file| Some(file.zxid) > exemptions.upto);
     let retained = retention::newest_complete(disk, &snapshots, retain)?;
     let mut report = PurgeReport::default();
-    for count in (1..=retained.len()).rev() {
+    for count in [retain].into_iter().chain((1..retained.len()).rev()) {
         let volumes = measure()?;
-        if !volumes.any(needs_space) || (count < retained.len() && !is_intact(retained[0])) {
+        if !volumes.any(needs_space)
+            || (count < retained.len() && !retained[..count].iter().any(|it| is_intact(it)))
+        {
             break;
         }
         if needs_space(&volumes.logs) {
@@ -87,6 +90,30 @@ pub fn purge_retained(
         report.unsaved += purged.unsaved;
     }
     Ok(report)
+}
+
+/// Reduces each history that a leader's snapshot has replaced to its newest generation, which still has
+/// its final state. Returns the number of removed files.
+///
+/// # Errors
+/// If a file can't be read or removed.
+pub fn purge_replaced(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    mut is_intact: impl FnMut(&SnapshotFile) -> bool,
+) -> Result<usize, StoreError> {
+    let mut removed = 0;
+    for old in replaced_files::replaced_histories(disk, dir) {
+        let snapshots = list_snapshots(disk, &old.snapshots)?;
+        if let [newest, _] = retention::newest_complete(disk, &snapshots, 2)?[..]
+            && is_intact(newest)
+        {
+            removed += retention::purge(disk, &old, 1, Exemptions::default())?
+                .files
+                .len();
+        }
+    }
+    Ok(removed)
 }
 
 /// Removes the directories that only version 0.4.0 used. A failure doesn't stop the start.
@@ -148,7 +175,7 @@ mod tests {
 
     /// Purges the logs 1 to 5 of 1 MiB each, and the snapshots 3 to 5. The disk has `mib` for logs, and
     /// the backup has saved nothing. Returns the remaining logs and the number of snapshots.
-    fn purge(mib: u64, is_intact: bool) -> (Vec<i64>, usize) {
+    fn purge(mib: u64, intact_upto: i64) -> (Vec<i64>, usize) {
         let (disk, root) = (SimDisk::new(), Path::new("/d"));
         let dir = DataDir::open(&disk, root, root, true).unwrap();
         for zxid in 1..=5 {
@@ -185,6 +212,7 @@ mod tests {
                     bytes: 2,
                     compression: Compression::Plain,
                     retain: 3,
+                    exempt_upto: None,
                 },
             )
         };
@@ -196,21 +224,45 @@ mod tests {
             upto: None,
             unsaved,
         };
-        let report = purge_retained(&disk, &dir, 3, exemptions, measure, |_| is_intact).unwrap();
+        let report = purge_retained(&disk, &dir, 3, exemptions, measure, |it| {
+            it.zxid.0 <= intact_upto
+        })
+        .unwrap();
         assert_eq!(report.unsaved, 5 - logs().len());
         (logs(), list_snapshots(&disk, &dir.snapshots).unwrap().len())
     }
 
     #[test]
     fn only_as_many_generations_go_as_necessary_and_never_the_newest() {
-        assert_eq!(purge(6, true), (vec![1, 2, 3, 4, 5], 3));
-        assert_eq!(purge(5, true), (vec![3, 4, 5], 3));
-        assert_eq!(purge(3, true), (vec![4, 5], 2));
-        assert_eq!(purge(0, true), (vec![5], 1));
+        assert_eq!(purge(6, 5), (vec![1, 2, 3, 4, 5], 3));
+        assert_eq!(purge(5, 5), (vec![3, 4, 5], 3));
+        assert_eq!(purge(3, 5), (vec![4, 5], 2));
+        assert_eq!(purge(0, 5), (vec![5], 1));
     }
 
     #[test]
-    fn all_generations_stay_if_the_newest_snapshot_is_damaged() {
-        assert_eq!(purge(0, false), (vec![3, 4, 5], 3));
+    fn a_replaced_history_keeps_its_final_state_and_a_lost_one_everything() {
+        let (disk, root) = (SimDisk::new(), Path::new("/d"));
+        let dir = DataDir::open(&disk, root, root, true).unwrap();
+        let old =
+            ["replaced", "lost"].map(|it| root.join(format!("version-2.{it}-2027-01-01T000000Z")));
+        for dir in &old {
+            disk.create_dir_all(dir).unwrap();
+            for name in ["log.1", "snapshot.2.gz", "log.3", "snapshot.4.gz", "log.5"] {
+                disk.replace(&dir.join(name), Some(&[0x1f, 0x8b]));
+            }
+        }
+        assert_eq!(purge_replaced(&disk, &dir, |_| false).unwrap(), 0);
+        assert_eq!(purge_replaced(&disk, &dir, |_| true).unwrap(), 2);
+        assert_eq!(
+            old.map(|it| list_logs(&disk, &it).unwrap()[0].zxid.0),
+            [3, 1]
+        );
+    }
+
+    #[test]
+    fn an_intact_snapshot_stays_if_newer_ones_are_damaged() {
+        assert_eq!(purge(0, 4), (vec![4, 5], 2));
+        assert_eq!(purge(0, 0), (vec![3, 4, 5], 3));
     }
 }

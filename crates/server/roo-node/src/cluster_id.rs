@@ -52,7 +52,7 @@ pub(crate) fn log_inherited_files(
             dir = %dir.snapshots.display(),
             upto = %found,
             "first start in this directory: the snapshots and logs in it are not purged, unless an \
-             autopurge key is set, and then not before tomorrow"
+             autopurge key is set, and then not before tomorrow unless the disk fills up"
         );
         if config.member.is_none() && list_logs(disk, &dir.logs)?.is_empty() {
             let snapshots = list_snapshots(disk, &dir.snapshots)?;

@@ -8,8 +8,6 @@ use roo_proto::ids::ServerId;
 use roo_store::file_name::Compression;
 use roo_store::log::writer::LogOptions;
 
-use crate::cleanup::PurgePolicy;
-
 /// How a server loads and writes its files.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -35,8 +33,6 @@ pub struct NodeConfig {
     pub min_free_bytes: u64,
     /// How a snapshot from the leader is stored.
     pub snapshot_compression: Compression,
-    /// `None` if the server keeps all old files.
-    pub purge: Option<PurgePolicy>,
     /// `None` for a standalone server.
     pub member: Option<MemberConfig>,
 }

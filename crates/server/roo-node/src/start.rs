@@ -28,7 +28,7 @@ use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
-use crate::cleanup::{log_lost_writes, log_replaced_files, remove_obsolete_files};
+use crate::cleanup::{log_lost_writes, log_replaced_files, make_room, remove_obsolete_files};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;
@@ -258,11 +258,13 @@ impl LoadedNode {
     /// If the disk fails in another way than by being full.
     pub fn finish(self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
         remove_obsolete_files(self.disk.as_ref(), &self.dir);
-        let has_disk_space = data_dir::has_disk_space(
-            self.disk.as_ref(),
-            &self.dir.logs,
-            self.config.min_free_bytes,
-        )?;
+        let (disk, dir) = (self.disk.as_ref(), &self.dir);
+        let probe = || data_dir::has_disk_space(disk, &dir.logs, self.config.min_free_bytes);
+        // If that isn't enough, the running server purges, and then starts again.
+        let has_disk_space = probe()? || {
+            make_room(disk, dir, self.environment.now);
+            probe()?
+        };
         let Self {
             disk,
             dir,

@@ -35,8 +35,6 @@ use roo_proto::acl::Id;
 use roo_state::rules::{ReadLimits, Rules};
 use roo_store::log::writer::LogOptions;
 
-use self::purge::Purge;
-
 /// Free bytes that a server needs on its disk to accept writes. With less, its first client could
 /// make it stop.
 const FREE_BYTES_TO_START: u64 = 1 << 20;
@@ -64,7 +62,6 @@ pub fn node_config(config: &ServerConfig) -> NodeConfig {
         },
         min_free_bytes: FREE_BYTES_TO_START,
         snapshot_compression: config.snapshot_compression,
-        purge: Purge::of(config).map(|purge| purge.policy),
         member: config.ensemble.as_ref().map(|member| MemberConfig {
             me: member.me,
             ensemble: member.ensemble.clone(),
@@ -87,20 +84,6 @@ pub fn keeps_log(config: &ServerConfig) -> bool {
     node_config(config).keeps_log()
 }
 
-/// The capacity of the change buffer, which holds recent changes. It's deducted from the memory
-/// available to the tree.
-#[must_use]
-pub fn change_buffer_bytes(config: &ServerConfig) -> usize {
-    let max_bytes = config.memory.limit / 20;
-    let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-    config.change_history_bytes.min(max_bytes)
-}
-
-/// The memory that nodes and their ACLs may use.
-pub(crate) fn max_tree_bytes(config: &ServerConfig) -> u64 {
-    config.memory.tree - change_buffer_bytes(config) as u64
-}
-
 /// The settings for loading the state from files, derived from `config`.
 #[must_use]
 pub fn load_settings(config: &ServerConfig) -> LoadSettings {
@@ -121,7 +104,7 @@ pub fn load_settings(config: &ServerConfig) -> LoadSettings {
                 max_response_bytes: config.multi_read_max_bytes.min(config.memory.reply),
                 max_examined: config.keeper_max_examined,
             },
-            change_buffer_bytes: change_buffer_bytes(config),
+            change_buffer_bytes: config.change_buffer_bytes(),
             change_buffer_age_ms: config.change_history_age_ms,
         },
         hash_seed: random(),

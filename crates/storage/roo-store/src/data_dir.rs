@@ -36,6 +36,16 @@ pub struct DataDir {
 }
 
 impl DataDir {
+    /// The directories of a server that may be running. Neither checks nor locks them.
+    #[must_use]
+    pub fn unlocked(data_dir: &Path, data_log_dir: &Path) -> Self {
+        Self {
+            snapshots: data_dir.join(VERSION_DIR),
+            logs: data_log_dir.join(VERSION_DIR),
+            locks: Vec::new(),
+        }
+    }
+
     /// Opens the directories, creating them if `create` is set, and locks them. Removes our stale
     /// temporary files.
     ///

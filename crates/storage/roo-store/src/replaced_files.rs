@@ -320,6 +320,26 @@ impl ReplacedDir {
     }
 }
 
+/// The histories that a leader's snapshot has [replaced](Reason::Replaced), oldest first.
+#[must_use]
+pub fn replaced_histories(disk: &dyn Disk, dir: &DataDir) -> Vec<DataDir> {
+    let [snapshots, logs] = [&dir.snapshots, &dir.logs].map(|dir| {
+        let dir = disk.canonical(dir).unwrap_or_else(|_| dir.clone());
+        list_directories(disk, &dir, Reason::Replaced)
+    });
+    let history = |snapshots: PathBuf| {
+        let logs = logs
+            .iter()
+            .find(|it| it.file_name() == snapshots.file_name());
+        DataDir {
+            logs: logs.unwrap_or(&snapshots).clone(),
+            snapshots,
+            locks: Vec::new(),
+        }
+    };
+    snapshots.into_iter().map(history).collect()
+}
+
 /// Creates `target` and checks that files of `dir` can be moved there.
 fn create_and_probe(disk: &dyn Disk, dir: &Path, target: &Path) -> io::Result<()> {
     disk.create_dir_all(target)?;

@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use roo_proto::ids::Zxid;
+
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::error::{IoContext, StoreError};
@@ -28,6 +30,8 @@ pub struct SnapshotPlan {
     pub compression: Compression,
     /// How many a purge keeps; 0 if the server doesn't purge.
     pub retain: usize,
+    /// Files up to this zxid are never removed, so they count like another program's.
+    pub exempt_upto: Option<Zxid>,
 }
 
 impl SnapshotPlan {
@@ -89,10 +93,16 @@ impl Volume {
             .saturating_sub(self.free)
     }
 
+    /// Whether less than a quarter of the server's space is left after the next snapshot.
+    #[must_use]
+    pub const fn is_mostly_used(&self) -> bool {
+        self.headroom() < self.used() / 3
+    }
+
     /// Whether the next purge should happen now.
     #[must_use]
     pub fn is_low(&self) -> bool {
-        self.shortage() > 0 || self.headroom() < self.used() / 3
+        self.shortage() > 0 || self.is_mostly_used()
     }
 
     /// Whether the server is about to run out of space.
@@ -128,6 +138,7 @@ impl Volumes {
             });
         let log_files = list_logs(disk, &dir.logs)?.into_iter();
         let logs = log_files
+            .filter(|log| Some(log.zxid) > plan.exempt_upto)
             .map(|log| disk.allocated_bytes(&log.path).unwrap_or(log.len))
             .sum();
         let mut snapshots = snapshot_volume(disk, &dir.snapshots, snapshot_free, plan)?;
@@ -160,7 +171,7 @@ fn snapshot_volume(
     free: u64,
     plan: SnapshotPlan,
 ) -> Result<Volume, StoreError> {
-    let files = list_snapshots(disk, dir)?;
+    let mut files = list_snapshots(disk, dir)?;
     let next_snapshot = match files.iter().find(|file| !file.temporary) {
         // The newest file shows how well the data can be compressed. It may have grown since then.
         Some(last) if plan.compression != Compression::Plain => {
@@ -168,6 +179,7 @@ fn snapshot_volume(
         }
         Some(_) | None => plan.bytes,
     };
+    files.retain(|file| Some(file.zxid) > plan.exempt_upto);
     let entries = disk.list(dir).at("list", dir)?.into_iter();
     let unfinished = entries.filter(|it| it.name.starts_with(TEMPORARY_PREFIX));
     Ok(Volume {
@@ -230,7 +242,7 @@ mod tests {
 
         #[test]
         fn the_advised_space_is_not_short(bytes in 1000_u64..1 << 36) {
-            let plan = SnapshotPlan { bytes, compression: Compression::Plain, retain: 3 };
+            let plan = SnapshotPlan { bytes, compression: Compression::Plain, retain: 3, exempt_upto: None };
             prop_assert!(!volume(plan.advised_snapshot_space() - 3 * bytes, 0, bytes).is_low());
         }
     }

@@ -119,6 +119,16 @@ groups:
             {{ $labels.instance }} is free. The server stops when it is full.
           runbook: operations/alerts.html#rookeeperdiskalmostfull
 
+      - alert: RooKeeperDiskTooSmall
+        expr: max_over_time(roo_disk_shortage_bytes[5m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The disk of {{ $labels.directory }} on {{ $labels.instance }} needs {{ $value | humanize1024 }}B
+            more, or the server will remove snapshots and logs that it should keep.
+          runbook: operations/alerts.html#rookeeperdisktoosmall
+
       - alert: RooKeeperDiskStalled
         expr: roo_log_sync_age_seconds > 5
         labels:

@@ -1,128 +1,195 @@
-//! Estimates, for `roo migrate check`, the memory and disk space that RooKeeper needs for an
-//! ensemble's data.
+//! Tells `roo migrate check` how much memory and disk space RooKeeper needs for an ensemble's data.
 
 use roo_config::ServerConfig;
-use roo_status::health::{EnsembleHealth, Finding, error, note};
+use roo_config::sizing::Sizing;
+use roo_state::cost::TreeSize;
+use roo_status::health::{Finding, error, note, warning};
+use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OsDisk};
+use roo_store::space::{SnapshotPlan, Volumes};
 use roo_units::size;
 
 use super::server_stats::ServerStats;
 
-/// The memory overhead of a node, in addition to its path and data.
-const NODE_BYTES: u64 = 100;
-/// The memory that a server without data uses.
-const SERVER_BYTES: u64 = 32 << 20;
-/// The disk space for one transaction log file.
-const LOG_BYTES: u64 = 64 << 20;
+/// No server has a larger tree. Clamping what servers report keeps the arithmetic from overflowing.
+const MAX_FIGURE: u64 = 1 << 48;
 
-/// The memory and free disk space that one server needs, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ResourceNeeds {
-    memory: u64,
-    disk: u64,
-}
-
-/// Returns a note with the estimated needs, and an error for each disk with too little free space.
-pub(super) fn findings(
-    status: &EnsembleHealth,
-    stats: &[ServerStats],
-    config: Option<&ServerConfig>,
-) -> Vec<Finding> {
-    let Some(needs) = estimate_needs(stats) else {
+/// Returns a note with the advised sizes. With the configuration of a server on this machine, also
+/// compares them with what that server has.
+pub(super) fn findings(stats: &[ServerStats], config: Option<&ServerConfig>) -> Vec<Finding> {
+    let Some(tree) = largest_tree(stats) else {
         return vec![note(
             "the size of the data is unknown",
             "each server needs enough memory for all of it",
-            "allow the words mntr and conf in 4lw.commands.whitelist, or compare the size of the \
+            "allow the word mntr in 4lw.commands.whitelist, or compare the size of the \
              newest snapshot with the memory",
         )];
     };
-    let ResourceNeeds { memory, disk } = needs;
+    let sizing = config.map_or_else(
+        || ServerConfig::default().sizing(tree),
+        |it| it.sizing(tree),
+    );
+    let setting = format!(
+        "memoryLimitBytes={}M",
+        sizing.memory_limit.div_ceil(1 << 20)
+    );
+    let [memory, snapshots, logs] =
+        [sizing.container, sizing.snapshot_space, sizing.log_space].map(|it| it >> 20);
     let mut findings = vec![note(
         format!(
-            "each server needs about {} of memory and {} of free disk space",
-            size(memory),
-            size(disk)
+            "each server needs {memory} MiB of memory, {snapshots} MiB of disk space for snapshots, and {logs} MiB for logs"
         ),
-        "all data is in memory, and a server that catches up may keep a second copy on the disk",
-        "compare this with the limits of the machines or containers",
+        "all data is in memory; these sizes leave room for half as much again",
+        format!(
+            "give each container that much; without a container, set {setting} or more, so that the server leaves memory for other programs"
+        ),
     )];
-    let mut disks: Vec<(String, u64)> = Vec::new();
-    for report in &status.servers {
-        let server = report.probed().map(|probed| &probed.status);
-        let free = server.and_then(|server| server.snapshot_disk.or(server.log_disk));
-        disks.extend(free.map(|disk| (format!("server {}", report.name), disk.free_bytes)));
-    }
-    if let Some(dir) = config.map(|config| &config.data_dir) {
-        // The directory may be on another machine.
-        if let Ok(Some(space)) = OsDisk.space(dir) {
-            disks.push((dir.display().to_string(), space.free));
+    if let Some(config) = config.filter(|it| it.data_dir.exists()) {
+        if config.memory.limit < sizing.memory_limit {
+            findings.push(warning(
+                format!(
+                    "znodes can use {} on this server, and take up to {}",
+                    size(config.max_tree_bytes()),
+                    size(tree.cost())
+                ),
+                "at the limit, writes that add nodes or data are refused",
+                format!("set {setting}, if the machine has that much"),
+            ));
         }
+        findings.extend(disk_findings(&OsDisk, config, tree, sizing));
     }
-    let full = disks.into_iter().filter(|(_, free)| *free < disk);
-    findings.extend(full.map(|(location, free)| {
-        error(
-            format!("{location}: only {} are free on the disk", size(free)),
-            "a server can't accept writes once its disk is full",
-            "free some space, or enlarge the disk",
-        )
-    }));
     findings
 }
 
-fn estimate_needs(stats: &[ServerStats]) -> Option<ResourceNeeds> {
-    let largest = |field: fn(&ServerStats) -> Option<u64>| stats.iter().filter_map(field).max();
-    let data = largest(|stats| stats.data_bytes)?;
-    let nodes = largest(|stats| stats.nodes)?;
-    let tree = data.saturating_add(nodes.saturating_mul(NODE_BYTES));
-    let files = largest(|stats| stats.file_bytes).unwrap_or(0);
-    Some(ResourceNeeds {
-        // The tree may use 3/4 of the server's memory limit, and that limit is 4/5 of the available
-        // memory. So the memory must be 5/3 of the tree's size.
-        memory: SERVER_BYTES.saturating_add(tree.saturating_mul(5) / 3),
-        disk: LOG_BYTES.saturating_add(files.max(tree.saturating_mul(4))),
+fn largest_tree(stats: &[ServerStats]) -> Option<TreeSize> {
+    let largest = |field: fn(&ServerStats) -> Option<u64>| {
+        Some(stats.iter().filter_map(field).max()?.min(MAX_FIGURE))
+    };
+    Some(TreeSize {
+        nodes: largest(|it| it.nodes)?,
+        ephemerals: largest(|it| it.ephemerals).unwrap_or(0),
+        bytes: largest(|it| it.data_bytes)?,
     })
+}
+
+fn disk_findings(
+    disk: &dyn Disk,
+    config: &ServerConfig,
+    tree: TreeSize,
+    sizing: Sizing,
+) -> Vec<Finding> {
+    let dir = DataDir::unlocked(&config.data_dir, &config.data_log_dir);
+    let plan = SnapshotPlan {
+        bytes: tree.snapshot_bytes(),
+        compression: config.snapshot_compression,
+        retain: 0,
+        exempt_upto: None,
+    };
+    // Without permission to read the directories, the operator has to compare the sizes.
+    let Ok(Volumes { snapshots, logs }) = Volumes::measure(disk, &dir, plan) else {
+        return Vec::new();
+    };
+    let needs = if snapshots == logs {
+        vec![(
+            &config.data_dir,
+            snapshots,
+            sizing.snapshot_space.saturating_add(sizing.log_space),
+        )]
+    } else {
+        vec![
+            (&config.data_dir, snapshots, sizing.snapshot_space),
+            (&config.data_log_dir, logs, sizing.log_space),
+        ]
+    };
+    let is_purged = config.is_purge_configured && config.purge_interval_ms > 0;
+    let findings = needs.into_iter().filter_map(|(dir, volume, needed)| {
+        let usable = volume
+            .free
+            .saturating_add(if is_purged { volume.used() } else { 0 });
+        let problem = format!(
+            "the disk of {} has room for {} instead of {}",
+            dir.display(),
+            size(usable),
+            size(needed)
+        );
+        let advice = "free some space, or enlarge the disk";
+        if !volume.fits_snapshot() {
+            return Some(error(
+                problem,
+                "the free space isn't enough for a snapshot",
+                advice,
+            ));
+        }
+        (usable < needed).then(|| {
+            warning(
+                problem,
+                "the server may have to take more snapshots, and keep fewer",
+                advice,
+            )
+        })
+    });
+    findings.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{apaches, problems, status};
+    use roo_status::health::Severity;
+    use roo_store::disk::Space;
+    use roo_store::sim_disk::SimDisk;
+
+    use super::super::tests::problems;
     use super::*;
 
-    fn facts(data_bytes: u64) -> ServerStats {
+    fn stats(data_bytes: u64) -> ServerStats {
         ServerStats {
             data_bytes: Some(data_bytes),
             nodes: Some(1_000_000),
-            file_bytes: Some(300 << 20),
             ..ServerStats::default()
         }
     }
 
     #[test]
-    fn needs_grow_with_the_data() {
-        let needs = estimate_needs(&[ServerStats::default(), facts(120_000_000)]).unwrap();
-        assert_eq!(size(needs.memory), "381.7 MiB");
-        assert_eq!(size(needs.disk), "903.2 MiB");
+    fn the_advice_is_for_the_largest_tree() {
+        let found = findings(
+            &[ServerStats::default(), stats(1), stats(120_000_000)],
+            None,
+        );
+        assert_eq!(
+            problems(&found),
+            [
+                "each server needs 640 MiB of memory, 1792 MiB of disk space for snapshots, and 1152 MiB for logs"
+            ]
+        );
+        assert!(found[0].advice.contains("memoryLimitBytes=512M"));
+        assert_eq!(findings(&[stats(u64::MAX)], None).len(), 1);
     }
 
     #[test]
-    fn a_disk_that_is_too_small_is_an_error() {
-        let found = findings(&status(apaches()), &[facts(u64::MAX / 8)], None);
-        assert_eq!(found.len(), 1);
-        let mut servers = apaches();
-        let server = servers[0].result.as_mut().unwrap();
-        server.status.log_disk = Some(roo_status::status::Disk {
-            free_bytes: 5 << 20,
-            shortage_bytes: 0,
-            total_bytes: 1 << 30,
+    fn a_small_disk_only_blocks_the_migration_if_no_snapshot_fits() {
+        let (disk, config) = (SimDisk::new(), ServerConfig::default());
+        let dir = DataDir::unlocked(&config.data_dir, &config.data_log_dir);
+        disk.create_dir_all(&dir.snapshots).unwrap();
+        disk.create_dir_all(&dir.logs).unwrap();
+        let tree = largest_tree(&[stats(120_000_000)]).unwrap();
+        let severities = [100, 1000, 3000].map(|mib| {
+            disk.set_space(Space {
+                free: mib << 20,
+                total: 1 << 40,
+                device: 0,
+            });
+            disk_findings(&disk, &config, tree, config.sizing(tree))
+                .pop()
+                .map(|it| it.severity)
         });
-        let found = findings(&status(servers), &[facts(1)], None);
-        let found = problems(&found);
-        assert_eq!(found[1], "server 1: only 5.0 MiB are free on the disk");
+        assert_eq!(
+            severities,
+            [Some(Severity::Error), Some(Severity::Warning), None]
+        );
     }
 
     #[test]
     fn unknown_sizes_are_admitted() {
-        let found = findings(&status(apaches()), &[ServerStats::default()], None);
+        let found = findings(&[ServerStats::default()], None);
         assert_eq!(problems(&found), ["the size of the data is unknown"]);
     }
 }

@@ -18,8 +18,6 @@ pub(super) struct ServerStats {
     pub(super) nodes: Option<u64>,
     /// The total size of all nodes' data and paths.
     pub(super) data_bytes: Option<u64>,
-    /// The total size of the server's logs and snapshots.
-    pub(super) file_bytes: Option<u64>,
     pub(super) data_dir: Option<String>,
     /// Whether the server has a TLS port for clients.
     pub(super) has_secure_port: bool,
@@ -77,14 +75,6 @@ impl ServerStats {
             name: name.to_owned(),
             nodes: number("znode_count"),
             data_bytes: number("approximate_data_size"),
-            // If logs and snapshots share a directory, both sizes describe it, so don't add them.
-            file_bytes: if settings.get("dataDir") == settings.get("dataLogDir") {
-                numeric_setting("dataDirSize").max(numeric_setting("dataLogSize"))
-            } else {
-                numeric_setting("dataDirSize")
-                    .zip(numeric_setting("dataLogSize"))
-                    .map(|(data, log)| data.saturating_add(log))
-            },
             data_dir: settings
                 .get("dataDir")
                 .map(|dir| dir.trim().trim_end_matches("/version-2").to_owned()),
@@ -134,7 +124,6 @@ mod tests {
             name: "3".into(),
             nodes: Some(23),
             data_bytes: Some(607),
-            file_bytes: Some(67_110_248),
             data_dir: Some("/var/lib/zookeeper".into()),
             has_secure_port: false,
             sessions: Some(7),

@@ -263,11 +263,15 @@ fn memory(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let TreeMemory {
         used_bytes,
         limit_bytes,
+        advised_limit_bytes,
     } = status.tree_memory.filter(TreeMemory::is_almost_full)?;
+    let mib = advised_limit_bytes.div_ceil(1 << 20);
     let (used, limit) = (size(used_bytes), size(limit_bytes));
     Some(finding(
         Severity::error_if(used_bytes > limit_bytes / 100 * MEMORY_ERROR_PERCENT),
-        format!("server {name}: znodes use {used} of memory; their limit is {limit}"),
+        format!(
+            "server {name}: znodes use {used} of their {limit}, and need memoryLimitBytes={mib}M to grow"
+        ),
         "at the limit, writes that add nodes or data are refused",
         "delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes",
     ))

@@ -530,7 +530,12 @@ fn a_tree_over_the_memory_limit_can_only_shrink() {
     fixture.settle();
     fixture.rules.max_tree_bytes = fixture.state.tree.memory();
     assert_eq!(fixture.ask(&create("/c", 0)), ErrorCode::SYSTEM_ERROR);
-    assert_eq!(fixture.ask(&set_data("/a", -1)), ErrorCode::SYSTEM_ERROR);
+    let grow = Request::SetData {
+        path: Some("/a".into()),
+        data: Some(&[0; 20]),
+        version: -1,
+    };
+    assert_eq!(fixture.ask(&grow), ErrorCode::SYSTEM_ERROR);
     assert_eq!(fixture.ask(&delete("/b", -1)), ErrorCode::OK);
     fixture.settle();
     assert_eq!(fixture.ask(&create("/c", 0)), ErrorCode::OK);

@@ -9,9 +9,20 @@ impl Tree {
     pub fn memory(&self) -> u64 {
         let ephemerals = self.ephemeral_count as u64;
         let parents = ephemerals.min(self.extras.parents() as u64);
-        cost::of_nodes(self.live as u64, ephemerals, self.bytes)
+        cost::of_nodes(self.live as u64, ephemerals, self.bytes + self.name_bytes)
             + parents * cost::ENDING_PARENT_BYTES
             + self.acls.memory()
+    }
+
+    /// The size of all lists of children together. It's part of the cost, so that any list can be sent.
+    #[must_use]
+    pub const fn list_bytes(&self) -> u64 {
+        self.name_bytes + 4 * self.live as u64
+    }
+
+    /// The number of nodes that go away by themselves: ephemeral nodes, containers and TTL nodes.
+    pub(crate) fn transient_count(&self) -> usize {
+        self.ephemeral_count + self.expirable.len()
     }
 
     /// The memory in bytes that deleted and overwritten nodes still take: free slots, and what a running

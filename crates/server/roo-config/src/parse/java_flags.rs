@@ -18,6 +18,8 @@ const JAVA_PREFIX_VARS: [&str; 2] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
 const JAVA_SUFFIX_VAR: &str = "_JAVA_OPTIONS";
 /// Variables that Apache's `zkServer.sh` puts on the command line.
 const APACHE_VARS: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
+/// The heap size in MiB for Apache's scripts and for Bitnami's, unless a flag sets another one.
+const HEAP_VARS: [&str; 2] = ["ZK_SERVER_HEAP", "ZOO_HEAP_SIZE"];
 /// Variables that Kafka's `zookeeper-server-start.sh`, which Confluent's image uses, puts on the
 /// command line.
 const KAFKA_VARS: [&str; 7] = [
@@ -62,6 +64,8 @@ pub(super) struct JavaEnvironment {
     /// The variables that go on the command line besides [`APACHE_VARS`].
     extra_vars: Vec<&'static str>,
     is_applied: bool,
+    /// The value of the last `-Xmx`; `None` if there is none, or it depends on a command.
+    pub(super) heap_bytes: Option<u64>,
     /// The error, if the flags couldn't be determined.
     error: Option<ConfigError>,
 }
@@ -72,6 +76,7 @@ impl Default for JavaEnvironment {
             shell: Shell::new(are_jvm_options),
             extra_vars: Vec::new(),
             is_applied: false,
+            heap_bytes: None,
             error: None,
         }
     }
@@ -124,6 +129,12 @@ impl JavaEnvironment {
         let mut flags = Vec::new();
         for name in JAVA_PREFIX_VARS {
             flags.extend(self.flags_in(name)?);
+        }
+        // The start scripts always put a heap size on the command line, which overrides these variables.
+        flags.retain(|(word, _)| !word.starts_with("-Xmx") || word.contains(UNKNOWN));
+        for name in HEAP_VARS {
+            let mib = self.variable(name).and_then(|it| it.parse::<u64>().ok());
+            flags.extend(mib.map(|it| (format!("-Xmx{it}m"), name.to_owned())));
         }
         match self.variable("ZOO_DATADIR_AUTOCREATE_DISABLE") {
             None | Some("") => {}
@@ -317,6 +328,9 @@ impl Settings {
     }
 
     fn java_flag(&mut self, word: &str, origin: String) {
+        if let Some(size) = word.strip_prefix("-Xmx") {
+            self.java.heap_bytes = roo_units::parse_size(&size.to_ascii_uppercase()).ok();
+        }
         let Some((name, value)) = property(word) else {
             return;
         };

@@ -223,10 +223,12 @@ const fn learner(link: &LinkStatus) -> Learner {
 }
 
 pub(super) fn tree_memory(state: &State, config: &ServerConfig) -> TreeMemory {
-    let limit_bytes = crate::storage::max_tree_bytes(config);
+    let limit_bytes = config.max_tree_bytes();
+    let used_bytes = state.tree.used_memory(limit_bytes);
     TreeMemory {
-        used_bytes: state.tree.used_memory(limit_bytes),
+        used_bytes,
         limit_bytes,
+        advised_limit_bytes: config.advised_memory_limit(used_bytes),
     }
 }
 

@@ -78,6 +78,7 @@ impl Admin {
             bytes: state.snapshot_bytes(),
             compression,
             retain: 0,
+            exempt_upto: None,
         };
         let volume = Volumes::measure(disk, &self.dir, plan)?.snapshots;
         if !volume.fits_snapshot() {

@@ -73,7 +73,7 @@ impl ServeContext<'_> {
     }
 
     pub(super) fn has_slow_reader(&self, conn: &Connection) -> bool {
-        let is_slow = conn.unsent() > self.config.memory.unread_replies;
+        let is_slow = conn.has_slow_reader(self.config.memory.unread_replies);
         if is_slow {
             Counters::inc(&self.shared.stats.counters.connection_write_queue);
         }

@@ -260,6 +260,13 @@ impl Connection {
         self.output.len() - self.sent + self.shared_output.unsent()
     }
 
+    /// Whether requests must wait until the client has read more. A long list must be read completely,
+    /// because its memory is only freed then.
+    pub(crate) const fn has_slow_reader(&self, max_unread: usize) -> bool {
+        let sends_list = self.budget.list_permit.is_some() && self.budget.listing.is_none();
+        self.unsent() > if sends_list { 0 } else { max_unread }
+    }
+
     /// Whether to send `bytes` from a shared body instead of copying them. That isn't possible with
     /// ClickHouse's wire format, which rewrites the output.
     #[must_use]

@@ -47,11 +47,11 @@ pub(super) fn report_read(
     true
 }
 
-/// Reports a list of children that is too long for one reply.
+/// Reports a list of children for which there is no memory.
 pub(super) fn report_list(shared: &Shared, conn: &Connection, path: &str, now: Time) {
     Counters::inc(&shared.stats.counters.large_reads);
     let text = format!(
-        "refused to list the children of {path:.200}: the list is too long for memoryLimitBytes; `roo ls` and `roo deleteall` read it in pages"
+        "refused to list the children of {path:.200}: memoryLimitBytes has no room for another list of this length; `roo ls` and `roo deleteall` read it in pages"
     );
     warn(&shared.clients.warnings.reads, conn, now, &text);
 }

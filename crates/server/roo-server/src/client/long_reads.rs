@@ -28,6 +28,9 @@ use crate::client::work_budget;
 /// Paths of a setWatches request that are registered at a time.
 const SET_WATCHES_STEP: usize = 2_000;
 
+/// A longer list wouldn't fit into a packet, whose length has 31 bits.
+const MAX_LIST_BYTES: usize = 2000 << 20;
+
 /// The result of one step of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadProgress {
@@ -212,7 +215,7 @@ impl ServeContext<'_> {
         header: RequestHeader,
         request: ListRequest<'_>,
     ) -> ReadProgress {
-        let unfinished = conn.budget.listing.take();
+        let mut unfinished = conn.budget.listing.take();
         let state = self.state;
         let Some(node) = read::find_listable(state, &conn.ids, request.path) else {
             return ReadProgress::NotApplicable;
@@ -222,17 +225,19 @@ impl ServeContext<'_> {
         let lookup = self.cache.look_up(content);
         if !matches!(lookup, Lookup::Found(_)) {
             self.work += count.min(limits::LISTING_STEP) * WORK_PER_CHILD;
-            // Compat: C-352 Apache ZooKeeper builds a list of any length.
             if unfinished.is_none()
                 && work_budget::has_longer_list(state, node, self.config.memory.reply)
             {
-                report_list(self.shared, conn, request.path, self.now);
-                return self.refuse_list(conn, header);
+                unfinished = self.begin_long_list(conn, node);
+                if unfinished.is_none() {
+                    report_list(self.shared, conn, request.path, self.now);
+                    return self.refuse_list(conn, header);
+                }
             }
         }
         let names = match lookup {
             Lookup::Found(names) => Some(names),
-            Lookup::First if count <= limits::LISTING_STEP => None,
+            Lookup::First if count <= limits::LISTING_STEP && unfinished.is_none() => None,
             Lookup::First | Lookup::Repeated => {
                 let mut listing = unfinished.unwrap_or_else(|| Box::new(Listing::new(state, node)));
                 if listing.collect(state, node, limits::LISTING_STEP) {
@@ -244,7 +249,7 @@ impl ServeContext<'_> {
                     listing.collect(state, node, usize::MAX);
                     self.work += count * WORK_PER_CHILD;
                 }
-                Some(self.cache.insert(content, listing.names().clone()))
+                Some(self.cache.insert(content, listing.into_names()))
             }
         };
         let shared = names
@@ -269,6 +274,17 @@ impl ServeContext<'_> {
         let shared = shared.filter(|_| code == ErrorCode::OK);
         self.finish_reply(conn, header, request.path, at, shared);
         ReadProgress::Done
+    }
+
+    /// Reserves the memory for a long list; `None` if there isn't enough.
+    // Compat: C-352 Apache ZooKeeper builds any number of long lists at once.
+    fn begin_long_list(&mut self, conn: &mut Connection, node: NodeId) -> Option<Box<Listing>> {
+        self.work += self.state.tree.num_children(node) as usize * WORK_PER_CHILD;
+        let bytes = Some(Listing::size(self.state, node)).filter(|it| *it < MAX_LIST_BYTES)?;
+        // ClickHouse's wire format rewrites the reply, which takes copies.
+        let copies = if conn.dialect.is_some() { 4 } else { 1 };
+        conn.budget.list_permit = Some(self.shared.memory.admit_list(copies * bytes)?);
+        Some(Box::new(Listing::with_capacity(self.state, node, bytes)))
     }
 
     fn refuse_list(&mut self, conn: &mut Connection, header: RequestHeader) -> ReadProgress {

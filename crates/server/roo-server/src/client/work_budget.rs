@@ -5,6 +5,7 @@
 //! limits count work rather than bytes received, in units of about 10 ns.
 
 use roo_base::limits;
+use roo_base::memory::ListPermit;
 use roo_proto::ids::Time;
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
@@ -48,6 +49,8 @@ pub(crate) struct WorkBudget {
     pub registration: Option<Box<PendingWatches>>,
     /// The partial result of the getChildren at the front of its input.
     pub listing: Option<Box<Listing>>,
+    /// Held while a long list of children is collected and sent.
+    pub list_permit: Option<ListPermit>,
     /// The partial result of the getEphemerals at the front of the connection's input.
     pub search: Option<Box<EphemeralSearch>>,
     /// Bytes of its requests in flight.

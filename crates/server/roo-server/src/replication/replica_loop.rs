@@ -238,6 +238,7 @@ impl ReplicaLoop {
         self.replica
             .commit(now, &mut state, &mut dispatcher, effects);
         shared.state.set_lease(self.replica.lease());
+        shared.memory.lend(self.replica.memory_for_clients(&state));
         let progress = if dispatcher.should_yield() {
             CommitProgress::Yielded
         } else {

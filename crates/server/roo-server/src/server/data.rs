@@ -14,7 +14,6 @@ use roo_peer::secret::SecretConfig;
 use roo_proto::ensemble::{Endpoints, is_wildcard};
 use roo_proto::ids::Zxid;
 use roo_store::data_dir::DataDir;
-use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::overlay_disk::OverlayDisk;
@@ -185,11 +184,7 @@ pub fn purge_data(
 ) -> Result<Vec<std::path::PathBuf>, StartError> {
     let disk = encryption_keys::disk(config)?;
 
-    let dir = DataDir {
-        snapshots: config.data_dir.join(VERSION_DIR),
-        logs: config.data_log_dir.join(VERSION_DIR),
-        locks: Vec::new(),
-    };
+    let dir = DataDir::unlocked(&config.data_dir, &config.data_log_dir);
     Ok(retention::purge(
         disk.as_ref(),
         &dir,

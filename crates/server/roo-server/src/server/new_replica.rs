@@ -55,7 +55,7 @@ fn replica_config(config: &ServerConfig, session_keys: SessionKeys) -> ReplicaCo
             close_session_lists_paths: config.close_session_txn_enabled,
             max_listed_bytes: config.jute_max_buffer / 2,
             max_txn_bytes: config.max_record_bytes(),
-            max_tree_bytes: crate::storage::max_tree_bytes(config),
+            max_tree_bytes: config.max_tree_bytes(),
         },
         reaper: ReaperRules {
             check_interval_ms: config.container_check_interval_ms,

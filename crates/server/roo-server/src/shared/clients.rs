@@ -102,7 +102,7 @@ impl Clients {
             full_turns_paused_until: AtomicU64::new(0),
             watch_filter: Mutex::default(),
             event_filter: Mutex::default(),
-            large_packets: LargeWrites::with_fixed_window(config.memory.connections / 4),
+            large_packets: LargeWrites::with_fixed_window(config.memory.connections / 3),
             large_writes: LargeWrites::new(config.memory.large_writes),
             tenants: TenantRegistry::new(&config.client_limits),
             tls: TlsAcceptor::from_config(&config.client_tls),

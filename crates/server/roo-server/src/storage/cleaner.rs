@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_history::snapshot::verify_snapshot;
-use roo_node::cleanup::{log_limits, make_room, purge_retained};
+use roo_node::cleanup::{log_limits, make_room, purge_replaced, purge_retained};
 use roo_replica::event::Event;
 use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
@@ -30,6 +30,9 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a server with a full disk checks the free space.
 const DISK_FULL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How long the result of reading a snapshot back is reused.
+const VERIFICATION_LIFETIME: Duration = Duration::from_secs(10);
+
 /// How often the warning about a shortage is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
@@ -42,8 +45,8 @@ pub(crate) struct Cleaner {
     next_purge: Instant,
     next_check: Instant,
     next_warning: Instant,
-    /// The snapshot that was last read back, and whether it was intact.
-    verified: Option<(SnapshotFile, bool)>,
+    /// The snapshots that were read back recently: when, and whether they were intact.
+    verified: Vec<(SnapshotFile, Instant, bool)>,
 }
 
 impl Cleaner {
@@ -56,7 +59,7 @@ impl Cleaner {
             next_purge: now,
             next_check: now,
             next_warning: now,
-            verified: None,
+            verified: Vec::new(),
         }
     }
 
@@ -107,12 +110,7 @@ impl Cleaner {
             (&*Arc::clone(&self.shared), self.purge, self.is_disk_full);
         let (disk, dir) = (shared.disk.as_ref(), &shared.dir);
         let measure = || measure(shared, purge, is_disk_full);
-        let exemptions = |purge: Purge| {
-            let usual = purge.exemptions(shared);
-            // With an autopurge key, Apache ZooKeeper would have removed its old files, too.
-            let upto = usual.upto.filter(|_| !purge.policy.is_configured);
-            Exemptions { upto, ..usual }
-        };
+        let exemptions = |purge| exemptions(shared, purge);
         let mut removed = purge.map_or(Ok(0), |it| it.run_except(shared, exemptions(it)))?;
         let volumes = measure()?;
         self.warn_of_shortage(&volumes);
@@ -121,7 +119,13 @@ impl Cleaner {
         }
         make_room(disk, dir, shared.clock.wall());
         if let Some(purge) = purge {
-            let is_intact = |file: &SnapshotFile| self.is_intact(file);
+            let mut is_intact = |file: &SnapshotFile| self.is_intact(file);
+            // Replaced files may be Apache ZooKeeper's, which only an autopurge key gives up.
+            let replaced = if purge.policy.is_configured {
+                purge_replaced(disk, dir, &mut is_intact)?
+            } else {
+                0
+            };
             let report = purge_retained(
                 disk,
                 dir,
@@ -130,14 +134,15 @@ impl Cleaner {
                 measure,
                 is_intact,
             )?;
-            if !report.files.is_empty() {
+            let files = replaced + report.files.len();
+            if files > 0 {
                 tracing::warn!(
-                    files = report.files.len(),
+                    files,
                     "removed snapshots or logs that the server would normally keep, because the disk is almost full"
                 );
             }
             report_unsaved(shared, &report);
-            removed += report.files.len();
+            removed += files;
         }
         Ok((measure()?, removed))
     }
@@ -171,15 +176,18 @@ impl Cleaner {
         if is_recovering || file.zxid > self.shared.state.read_any_time().last_zxid() {
             return false;
         }
-        if let Some((_, is_intact)) = self.verified.as_ref().filter(|(known, _)| known == file) {
+        self.verified
+            .retain(|(_, at, _)| at.elapsed() < VERIFICATION_LIFETIME);
+        if let Some((.., is_intact)) = self.verified.iter().find(|(known, ..)| known == file) {
             return *is_intact;
         }
         let disk = UncachedDisk::new(Arc::clone(&self.shared.disk), |_| Ok(()));
         let result = verify_snapshot(&disk, file);
         if let Err(error) = &result {
-            tracing::error!(%error, "cannot verify the newest snapshot, so the older ones stay although the disk is almost full");
+            tracing::error!(%error, "cannot verify a snapshot, so an older one stays although the disk is almost full");
         }
-        self.verified = Some((file.clone(), result.is_ok()));
+        self.verified
+            .push((file.clone(), Instant::now(), result.is_ok()));
         result.is_ok()
     }
 
@@ -196,6 +204,14 @@ impl Cleaner {
     }
 }
 
+/// The files that an early purge keeps.
+fn exemptions(shared: &StorageContext, purge: Purge) -> Exemptions {
+    let usual = purge.exemptions(shared);
+    // With an autopurge key, Apache ZooKeeper would have removed its old files, too.
+    let upto = usual.upto.filter(|_| !purge.policy.is_configured);
+    Exemptions { upto, ..usual }
+}
+
 fn measure(
     shared: &StorageContext,
     purge: Option<Purge>,
@@ -206,6 +222,7 @@ fn measure(
         bytes,
         compression: shared.config.lock().snapshot_compression,
         retain: purge.map_or(0, |it| it.policy.retain),
+        exempt_upto: purge.and_then(|it| exemptions(shared, it).upto),
     };
     let mut volumes = Volumes::measure(shared.disk.as_ref(), &shared.dir, plan)?;
     // The free space doesn't show a user's quota.

@@ -173,7 +173,7 @@ impl SnapshotThread {
         self.shared
             .volumes
             .lock()
-            .is_some_and(|it| it.logs.is_low())
+            .is_some_and(|it| it.logs.is_mostly_used())
     }
 
     /// Cleans up after a failed snapshot. `generation` is the state's generation when the snapshot

@@ -87,19 +87,27 @@ fn a_long_handshake_is_refused_before_it_arrives() {
 }
 
 #[test]
-fn a_list_of_children_is_limited() {
-    let (_server, address) = serve(|config| config.memory.reply = 1000);
+fn the_children_of_a_full_tree_can_be_listed_by_one_client_at_a_time() {
+    let (_server, address) = serve(|config| {
+        let memory = &mut config.memory;
+        (memory.tree, memory.connections) = (24 << 20, 6 << 20);
+        (memory.reply, memory.unread_output) = (1 << 20, 1 << 20);
+        config.change_history_bytes = 0;
+    });
     let mut client = session(address);
-    for (name, expected) in [("a", code::OK), ("b", code::MARSHALLING_ERROR)] {
-        client
-            .create(&format!("/{}", name.repeat(600)), b"")
-            .unwrap();
-        assert_eq!(
-            call(&mut client, op::GET_CHILDREN, &wire::read("/")),
-            expected
-        );
-    }
+    let create = wire::create(&format!("/{}", "n".repeat(100_000)), b"", 2);
+    while call(&mut client, op::CREATE, &create) == code::OK {}
+    let mut slow = session(address);
+    let list = |client: &mut wire::Client| call(client, op::GET_CHILDREN, &wire::read("/"));
+    slow.send(1, op::GET_CHILDREN, &wire::read("/")).unwrap();
+    // This request waits behind the unread list.
+    slow.send(2, op::EXISTS, &wire::read("/")).unwrap();
+    wait_for(address, "roo_connection_write_queue", |n| n > 0);
+    assert_eq!(list(&mut client), code::MARSHALLING_ERROR);
     await_log("refused to list the children of /:");
+    assert!(slow.reply_to(1).unwrap().body.len() > 11 << 20);
+    slow.reply_to(2).unwrap();
+    assert_eq!(list(&mut client), code::OK);
 }
 
 #[test]
@@ -122,7 +130,8 @@ fn large_writes_wait_for_each_other_and_keep_their_order() {
 #[test]
 fn the_end_of_a_large_session_is_atomic_and_its_events_are_shared() {
     const NODES: usize = 10_000;
-    let (_server, address) = serve(|config| config.memory.connections = 8 << 20);
+    let (_server, address) =
+        serve(|config| (config.memory.connections, config.memory.tree) = (8 << 20, 24 << 20));
     let (mut owner, create) = (
         session(address),
         wire::create(&format!("/{}", "n".repeat(80)), b"", 3),

@@ -77,11 +77,12 @@ fn each_problem_of_a_server_is_found() {
         (
             |it, _| {
                 it.tree_memory = Some(TreeMemory {
+                    advised_limit_bytes: 300 << 20,
                     used_bytes: 7 << 20,
                     limit_bytes: 8 << 20,
                 })
             },
-            "server 2: znodes use 7.0 MiB of memory; their limit is 8.0 MiB",
+            "server 2: znodes use 7.0 MiB of their 8.0 MiB, and need memoryLimitBytes=300M to grow",
         ),
         (
             |it, _| (it.role, it.role_ms) = (Role::Looking, None),
@@ -137,6 +138,10 @@ fn each_problem_of_a_server_is_found() {
     for (change, expected) in cases {
         assert_eq!(problems(*change), *expected);
     }
+}
+
+#[test]
+fn an_unknown_key_is_reported_with_its_hint() {
     let found = problems(|_, details| {
         set(details, "backup.ulr", "***");
         details.unknown_keys = [("backup.ulr".into(), "; a hint".into())].into();

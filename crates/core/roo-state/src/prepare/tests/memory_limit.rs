@@ -26,7 +26,7 @@ fn pending_writes_and_the_names_of_ancestors_count() {
     fixture.ask(&create(&parent, 0));
     assert_eq!(
         fill(&mut fixture, &parent, ""),
-        (8, ErrorCode::SYSTEM_ERROR)
+        (7, ErrorCode::SYSTEM_ERROR)
     );
     fixture.settle();
     assert!(fixture.state.tree.memory() <= 100_000);
@@ -41,17 +41,17 @@ fn a_tenant_beyond_what_its_quota_stands_for_leaves_room_for_others() {
         limit(&mut fixture, top, "countHardLimit=20");
     }
     assert_eq!(
-        fill(&mut fixture, "/greedy", &"n".repeat(10_000)),
+        fill(&mut fixture, "/greedy", &"n".repeat(5_000)),
         (7, ErrorCode::QUOTA_EXCEEDED)
     );
     fixture.settle();
-    let path = format!("/greedy/0{}", "n".repeat(10_000));
+    let path = format!("/greedy/0{}", "n".repeat(5_000));
     assert_eq!(
         fixture.ask(&set_acl(&path, PERM_ALL, 100)),
         ErrorCode::QUOTA_EXCEEDED
     );
     assert_eq!(
-        fill(&mut fixture, "/modest", &"n".repeat(500)),
+        fill(&mut fixture, "/modest", &"n".repeat(250)),
         (19, ErrorCode::QUOTA_EXCEEDED)
     );
 }
@@ -106,4 +106,54 @@ fn a_snapshot_keeps_the_name_and_data_of_a_deleted_node_once() {
     assert_eq!(fixture.state.tree.snapshot_backlog() / 1000, 40);
     fixture.state.snapshot_slice(id, 1, 1, &mut Vec::new());
     assert_eq!(fixture.state.tree.snapshot_backlog(), 0);
+}
+
+/// A server whose tree is `excess` bytes beyond a limit of about 2 MB.
+fn full_server(excess: u64) -> Fixture {
+    let mut fixture = Fixture::new(Rules::default());
+    fixture.ask(&create(&format!("/{}", "n".repeat(1_000_000)), 0));
+    fixture.settle();
+    fixture.rules.max_tree_bytes = fixture.state.tree.memory() - excess;
+    fixture
+}
+
+#[test]
+fn a_full_tree_takes_small_ephemeral_nodes_but_only_a_few_from_one_session() {
+    let (ok, refused) = (ErrorCode::OK, ErrorCode::SYSTEM_ERROR);
+    for excess in [0, 200_000] {
+        let mut fixture = full_server(excess);
+        assert_eq!(fixture.ask(&create("/persistent", 0)), refused);
+        assert_eq!(
+            fixture.ask(&create(&format!("/{}", "e".repeat(3000)), 1)),
+            refused
+        );
+        let codes = [(); 5].map(|()| {
+            fixture.settle();
+            fixture.ask(&create("/lock-", 3))
+        });
+        assert_eq!(codes, [ok, ok, ok, ok, refused]);
+    }
+}
+
+#[test]
+fn pending_ephemeral_nodes_stay_within_the_reserve() {
+    let mut fixture = full_server(0);
+    let mut codes = (0..1000).map(|_| fixture.ask(&create("/lock-", 3)));
+    let accepted = codes.position(|it| it != ErrorCode::OK).unwrap();
+    assert!((140..160).contains(&accepted), "{accepted}");
+}
+
+#[test]
+fn a_counter_in_a_full_tree_can_gain_a_digit() {
+    let set = |data| Request::SetData {
+        path: Some("/".into()),
+        data: Some(data),
+        version: -1,
+    };
+    let mut fixture = full_server(0);
+    assert_eq!(fixture.ask(&set(b"1")), ErrorCode::OK);
+    assert_eq!(
+        fixture.ask(&set(b"a longer value")),
+        ErrorCode::SYSTEM_ERROR
+    );
 }

@@ -264,3 +264,21 @@ fn javas_trust_store_is_not_replaced_by_the_systems() {
     let store = settings.config().unwrap().client_tls.ssl.trust_store;
     assert_eq!(store, Some(roo_tls::StoreSettings::at("/ca.jks")));
 }
+
+#[test]
+fn the_last_heap_size_bounds_the_memory_unless_there_is_a_limit() {
+    let limit = |flags: &str| {
+        let mut settings = beside("java.env", &format!("SERVER_JVMFLAGS=\"{flags}\""));
+        settings.config().unwrap().memory.limit >> 20
+    };
+    assert_eq!(limit("-Xmx2g -Xmx600m"), 640);
+    let mut settings = beside(
+        "java.env",
+        "export JAVA_TOOL_OPTIONS=-Xmx1m ZK_SERVER_HEAP=600",
+    );
+    assert_eq!(settings.config().unwrap().memory.limit >> 20, 640);
+    assert_eq!(limit("-Xmx32m"), 204);
+    assert_eq!(limit("-Xmx600m -Dzookeeper.memoryLimitBytes=1G"), 1024);
+    assert_eq!(limit("-Xmx9000g"), limit(""));
+    assert_eq!(limit("-Xmx600m -Xmx$(nproc)g"), limit(""));
+}

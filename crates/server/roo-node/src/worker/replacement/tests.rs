@@ -86,7 +86,6 @@ fn start(disk: &SimDisk) -> (Node, StorageWorker) {
         max_batch_records: 1,
         min_free_bytes: 0,
         snapshot_compression: Compression::Plain,
-        purge: None,
         member: Some(member),
     };
     let environment = Environment {

@@ -57,7 +57,7 @@ fn choose(usages: &[Usage]) -> Option<usize> {
 fn own_excess(memory: &Memory, bytes: usize, threads: usize) -> usize {
     memory
         .excess_bytes()
-        .min(bytes.saturating_sub(memory.budget.connections / threads))
+        .min(bytes.saturating_sub(memory.connection_limit() / threads))
 }
 
 impl Sockets {
@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn a_thread_keeps_its_part_however_much_the_others_use() {
-        let memory = Memory::new(roo_base::memory::MemoryBudget::new(256 << 20, 0));
+        let memory = Memory::new(roo_base::memory::MemoryBudget::new(384 << 20, 0));
+        memory.lend(24 << 20);
         memory.update_connection_bytes(0, 100 << 20);
         assert_eq!(
             [20, 30, 100].map(|mib| own_excess(&memory, mib << 20, 2) >> 20),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use roo_base::limits;
+use roo_base::memory::ListPermit;
 use roo_proto::ids::Time;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::histogram::ValueBatcher;
@@ -176,12 +177,20 @@ impl Sockets {
             let counted = std::mem::replace(&mut conn.budget.accounted_bytes, memory);
             self.buffer_bytes = self.buffer_bytes - counted + memory;
             let is_open = conn.phase != Phase::Dead;
-            if is_open && conn.unsent() > self.config.memory.unread_output {
+            let list_bytes = conn
+                .budget
+                .list_permit
+                .as_ref()
+                .map_or(0, ListPermit::bytes);
+            if is_open && conn.unsent() > self.config.memory.unread_output + list_bytes {
                 Counters::inc(&self.shared.stats.counters.connection_write_queue_max);
                 tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client: its unread replies and events exceed their share of memoryLimitBytes");
                 conn.phase = Phase::Dead;
             }
-            let has_slow_reader = conn.unsent() > self.config.memory.unread_replies;
+            let has_slow_reader = conn.has_slow_reader(self.config.memory.unread_replies);
+            if !has_slow_reader && conn.budget.listing.is_none() {
+                conn.budget.list_permit = None;
+            }
             let is_blocked = conn.throttled_since.is_some()
                 || conn.awaiting_lease_since.is_some()
                 || conn.write_ticket.is_some()

@@ -69,13 +69,14 @@ fn no_metric_is_declared_twice() {
 }
 
 /// Words with an underscore that aren't metrics.
-const OTHER_WORDS: [&str; 6] = [
+const OTHER_WORDS: [&str; 7] = [
     "histogram_quantile",
     "label_values",
     "__all",
     "__rate_interval",
     "audit_queue",
     "change_history",
+    "max_over_time",
 ];
 
 #[test]
