@@ -2,10 +2,9 @@
 //! storage are killed, and their disks are full for a while. In the end, the backup must have every
 //! change, and the digests in it must match.
 
-use std::fs::{self, File};
-use std::io::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -17,6 +16,7 @@ use roo_testkit::writers::{SessionMode, Writers};
 
 use crate::minio::{Minio, PASSWORD, USER};
 use crate::scenario::{in_work_dir, step};
+use crate::small_disk::SmallDisk;
 
 /// Arguments of `interop backup`.
 #[derive(Args, Debug)]
@@ -38,9 +38,9 @@ pub(crate) fn run(arguments: &BackupArgs) -> Result<()> {
 fn run_in(dir: &Path, rounds: u32) -> Result<()> {
     let mut cluster = Cluster::builder(dir).prepare()?;
     // A server and the storage have small disks of their own.
-    let small = SmallDisk::mount(cluster[0].data_dir(), 300);
+    let small = SmallDisk::mount(cluster[0].data_dir(), 300 << 20).ok();
     let store_dir = dir.join("minio");
-    let store_disk = SmallDisk::mount(&store_dir, 300);
+    let store_disk = SmallDisk::mount(&store_dir, 300 << 20).ok();
     if small.is_none() || store_disk.is_none() {
         println!("full disks are left out: this user can't mount file systems");
     }
@@ -132,40 +132,5 @@ impl Fixture {
         let mut roo = Command::new(roo_binary());
         let roo = roo.args(arguments).arg("--credentials");
         output_of(roo.arg(&self.credentials)).map(drop)
-    }
-}
-
-/// A small file system in memory.
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    /// `None` if this user may not mount one.
-    fn mount(dir: &Path, mib: u32) -> Option<Self> {
-        fs::create_dir_all(dir).ok()?;
-        let size = format!("size={mib}m");
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
-            .arg(dir)
-            .stderr(Stdio::null())
-            .status();
-        mounted.ok()?.success().then(|| Self(dir.into()))
-    }
-
-    /// Fills it with a file, and returns the file's path.
-    fn fill(&self) -> Result<PathBuf> {
-        let path = self.0.join("filler");
-        let mut file = File::create(&path)?;
-        let zeros = vec![0; 1 << 16];
-        while file.write_all(&zeros).is_ok() {}
-        // The last bytes, too.
-        while file.write_all(&[0]).is_ok() {}
-        Ok(path)
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // The servers on it may not have ended completely.
-        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }

@@ -39,6 +39,7 @@ mod reads;
 mod recipes;
 mod reconfig;
 mod scenario;
+mod small_disk;
 mod spec;
 mod stores;
 mod suites;

@@ -141,7 +141,8 @@ fn run_scenario(args: &OutagesArgs, scenario: &Scenario, dir: &Path, preload: &s
             continue;
         }
         let (server, build) = (table::server_name(kind), table::build(kind)?);
-        let record = match Trial::run(scenario, kind, &dir.join(server), preload) {
+        let usage = results.apaches_usage(scenario);
+        let record = match Trial::run(scenario, kind, &dir.join(server), preload, usage) {
             Ok(outcome) => Some(Record { build, outcome }),
             Err(error) => {
                 completion = Err(error.context(server));

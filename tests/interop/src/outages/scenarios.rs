@@ -14,6 +14,7 @@ mod incidents;
 mod members;
 mod operator;
 mod overload;
+mod resources;
 mod restores;
 mod slowness;
 
@@ -27,7 +28,7 @@ pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 10] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 11] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
     ("Copies beside production", copies::SCENARIOS),
@@ -40,6 +41,7 @@ pub(super) const GROUPS: [(&str, &[Scenario]); 10] = [
         "Clients that overload a server with 256 MB",
         overload::SCENARIOS,
     ),
+    ("The same disk and memory", resources::SCENARIOS),
     ("Clients that attack a standalone server", abuse::SCENARIOS),
 ];
 
@@ -80,6 +82,8 @@ const SAMPLE: &[&str] = &[
     "cron",
     "cron-standalone",
     "probes",
+    "tiny-disk",
+    "full-at-start",
 ];
 
 /// Something that happens to an ensemble, in the same way with both kinds of server.

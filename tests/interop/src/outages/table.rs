@@ -11,7 +11,7 @@ use roo_testkit::servers::{Kind, output_of, roo_binary, root};
 use serde::{Deserialize, Serialize};
 
 use super::scenarios::{self, GROUPS, Scenario};
-use super::verdict::{Outcome, Verdict};
+use super::verdict::{Outcome, Usage, Verdict};
 
 const PAGE: &str = "docs/book/src/operations/outages.md";
 const RESULTS: &str = "tests/interop/outages.json";
@@ -64,6 +64,10 @@ impl Results {
     fn outcome(&self, scenario: &Scenario, kind: Kind) -> Option<&Outcome> {
         let record = self.0.get(&key(scenario, kind))?;
         (kind == Kind::Roo || scenario.is_in_apache).then_some(&record.outcome)
+    }
+
+    pub(super) fn apaches_usage(&self, scenario: &Scenario) -> Option<Usage> {
+        self.0.get(&key(scenario, Kind::Apache))?.outcome.usage
     }
 
     pub(super) fn verdict(&self, scenario: &Scenario) -> Verdict {

@@ -16,7 +16,7 @@ use super::delay::{self, Delay};
 use super::load::{Failure, Load, Role};
 use super::scenarios::Scenario;
 use super::slowdown::disk_environment;
-use super::verdict::{Impact, Outcome};
+use super::verdict::{Impact, Outcome, Usage};
 
 /// The number of sessions that must stay alive.
 const APPLICATIONS: usize = 12;
@@ -52,6 +52,8 @@ pub(super) struct Trial {
     /// The servers that fail or are cut off. The others are the survivors.
     pub(super) victims: Vec<u8>,
     pub(super) outcome: Outcome,
+    /// The figures of Apache ZooKeeper's latest run of this scenario.
+    pub(super) apaches_usage: Option<Usage>,
     /// The connections that the script's own clients have lost.
     pub(super) dropped: usize,
     pub(super) load: Load,
@@ -67,6 +69,7 @@ impl Trial {
         kind: Kind,
         dir: &Path,
         preload: &str,
+        apaches_usage: Option<Usage>,
     ) -> Result<Outcome> {
         let (size, spares) = (scenario.servers, scenario.spares);
         let mut lines = scenario.settings.to_vec();
@@ -83,6 +86,7 @@ impl Trial {
             cluster,
             victims: Vec::new(),
             outcome: Outcome::default(),
+            apaches_usage,
             dropped: 0,
             load: Load::new(scenario.session_ms),
             start: None,

@@ -21,6 +21,18 @@ pub(super) struct Outcome {
     /// The scenario's own checks that failed.
     pub(super) problems: Vec<String>,
     pub(super) notes: Vec<String>,
+    /// `None` unless the scenario is about disk space or memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) usage: Option<Usage>,
+}
+
+/// What one server has needed or held. RooKeeper's run gets Apache ZooKeeper's figures.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub(super) struct Usage {
+    /// The most bytes that `dataDir` and a separate `dataLogDir` have taken, as `du` counts them.
+    pub(super) disk_bytes: [u64; 2],
+    /// The number of nodes that have fitted into the memory.
+    pub(super) nodes: usize,
 }
 
 /// What running applications noticed.

@@ -2,12 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use roo_testkit::disk::{Damage, files_by_zxid, used_length};
-use roo_testkit::servers::{output_of, pause};
+use roo_testkit::servers::pause;
 
 use super::Scenario;
 use super::checks::{check_is_zero, check_log, check_members, require_soon};
@@ -18,6 +17,7 @@ use super::operator::{
     wipe_all, write_and_kill, write_nodes,
 };
 use crate::outages::trial::Trial;
+use crate::small_disk::SmallDisk;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -142,7 +142,7 @@ fn lost_logs(trial: &mut Trial) -> Result<()> {
     check_nodes(trial, ALL)
 }
 
-fn log_disk(trial: &Trial, id: u8) -> PathBuf {
+pub(super) fn log_disk(trial: &Trial, id: u8) -> PathBuf {
     data_dir(trial, id).with_extension("logs")
 }
 
@@ -335,10 +335,9 @@ fn purge(trial: &Trial, id: u8, logs: usize) -> Result<()> {
 /// The disks have less room than RooKeeper likes to keep free, but plenty for the data.
 fn small_disks(trial: &mut Trial) -> Result<()> {
     wipe_all(trial)?;
+    let mut disks = Vec::new();
     for id in ALL {
-        let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=12m", "tmpfs"]);
-        output_of(mount.arg(data_dir(trial, *id)))?;
+        disks.push(SmallDisk::mount(&data_dir(trial, *id), 12 << 20)?);
         trial.cluster.member(*id).create_data_dir()?;
     }
     start(trial, ALL)?;
@@ -346,7 +345,5 @@ fn small_disks(trial: &mut Trial) -> Result<()> {
         write_and_kill(trial)?;
         restart_and_check(trial, ALL)?;
     }
-    trial.cluster.servers.kill_all()?;
-    let dirs = ALL.iter().map(|id| data_dir(trial, *id));
-    output_of(Command::new("umount").args(dirs)).map(drop)
+    trial.cluster.servers.kill_all()
 }

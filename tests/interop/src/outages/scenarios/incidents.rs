@@ -2,17 +2,16 @@
 //! each tell what happened, and when.
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
-use roo_testkit::servers::output_of;
 use roo_testkit::wait::Wait;
 use roo_testkit::wire::{self, Client, ConnectRequest, op};
 use serde_json::Value;
 
 use super::operator::{data_dir, run_roo, start, stop, wipe_all};
 use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
+use crate::small_disk::SmallDisk;
 
 const ALL: &[u8] = &[1, 2, 3];
 
@@ -28,11 +27,7 @@ const OPERATOR_DELAY: Duration = Duration::from_mins(5);
 
 pub(super) fn run(trial: &mut Trial) -> Result<()> {
     wipe_all(trial)?;
-    output_of(
-        Command::new("mount")
-            .args(["-t", "tmpfs", "-o", "size=200m", "tmpfs"])
-            .arg(data_dir(trial, 1)),
-    )?;
+    let _disk = SmallDisk::mount(&data_dir(trial, 1), 200 << 20)?;
     trial.cluster.member(1).create_data_dir()?;
     start(trial, ALL)?;
     let incidents: [Incident; 8] = [
@@ -80,8 +75,7 @@ pub(super) fn run(trial: &mut Trial) -> Result<()> {
         "the filter doesn't work",
     );
     println!("{}", run_roo(trial, leader, "events --since 1h", &[])?);
-    trial.cluster.servers.kill_all()?;
-    output_of(Command::new("umount").arg(data_dir(trial, 1))).map(drop)
+    trial.cluster.servers.kill_all()
 }
 
 fn now_ms() -> Result<u64> {

@@ -161,7 +161,7 @@ fn check_memory(trial: &mut Trial) -> Result<()> {
 }
 
 /// Sends requests until one fails, and returns how many have succeeded.
-fn send_until_refused(
+pub(super) fn send_until_refused(
     session: &mut Session,
     op: i32,
     bodies: impl Iterator<Item = Vec<u8>>,
