@@ -344,12 +344,6 @@ impl Tree {
         self.live
     }
 
-    /// The total size of all paths and data. Java: `approximateDataSize`.
-    #[must_use]
-    pub const fn data_size(&self) -> u64 {
-        self.bytes
-    }
-
     /// The digest of the whole tree.
     #[must_use]
     pub const fn digest(&self) -> u64 {

@@ -4,6 +4,12 @@ use super::{NodeId, SnapshotCursor, Tree};
 use crate::cost;
 
 impl Tree {
+    /// The total size of all paths and data. Java: `approximateDataSize`.
+    #[must_use]
+    pub const fn data_size(&self) -> u64 {
+        self.bytes
+    }
+
     /// The cost of all nodes and ACLs in bytes.
     #[must_use]
     pub fn memory(&self) -> u64 {
