@@ -136,6 +136,12 @@ pub struct ListDetails {
 }
 
 impl FilteredList<'_> {
+    /// Whether it asks for the names of all children and nothing else, like getChildren2.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.filter == ListFilter::All && self.details.is_none()
+    }
+
     /// The operation's number, one of [`crate::op_code`].
     #[must_use]
     pub const fn op(&self) -> i32 {

@@ -132,7 +132,7 @@ impl ReadContext<'_> {
         list: &FilteredList<'_>,
     ) -> Result<Vec<NodeId>, ErrorCode> {
         let tree = &self.state.tree;
-        if list.filter == ListFilter::All && list.details.is_none() {
+        if list.is_plain() {
             return Ok(tree.child_ids(parent).collect());
         }
         self.spend_scan_budget(tree.num_children(parent) as usize)?;

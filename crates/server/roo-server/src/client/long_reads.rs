@@ -66,6 +66,15 @@ impl ServeContext<'_> {
                 };
                 self.get_children_step(slot, conn, header, request)
             }
+            // ClickHouse sends this in place of getChildren2, and the reply is the same.
+            Request::FilteredList(list) if list.is_plain() => {
+                let request = ListRequest {
+                    path: &list.path,
+                    watch: list.watch,
+                    with_stat: true,
+                };
+                self.get_children_step(slot, conn, header, request)
+            }
             Request::GetData { path, watch } => {
                 let Some(node) = read::find_listable(self.state, &conn.ids, path) else {
                     return ReadProgress::NotApplicable;

@@ -145,6 +145,20 @@ fn transactions_of_clickhouse_work_as_with_its_own_keeper() {
     replay(include_str!("keeper/transactions.txt"));
 }
 
+#[test]
+fn clickhouse_can_list_as_many_children_as_other_clients() {
+    let (_server, address) = serve(|config| config.memory.reply = 1000);
+    let mut client = session(address);
+    client
+        .create(&format!("/{}", "n".repeat(2000)), b"")
+        .unwrap();
+    request(&mut client, op::GET_DATA, &wire::read(FLAGS));
+    let expected = request(&mut client, op::GET_CHILDREN2, &wire::read("/"));
+    let unfiltered = [wire::read("/"), vec![0]].concat();
+    let reply = request(&mut client, op_code::FILTERED_LIST, &unfiltered);
+    assert_eq!((reply.error, reply.body), (code::OK, expected.body));
+}
+
 /// The flags that a server offers to a new client.
 fn flags(address: SocketAddr) -> Result<Vec<u8>, i32> {
     let reply = request(&mut session(address), op::GET_DATA, &wire::read(FLAGS));
