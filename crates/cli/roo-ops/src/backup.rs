@@ -159,7 +159,13 @@ pub fn run(
             target,
             when,
             overwrite,
-        } => export(source.read(when.moment())?, &path, &target, overwrite, out),
+        } => export(
+            source.read_for_restore(when.moment())?,
+            &path,
+            &target,
+            overwrite,
+            out,
+        ),
     };
     Ok(result?)
 }
@@ -415,7 +421,6 @@ fn export(
     out: &mut Output,
 ) -> Result<()> {
     check_path(path)?;
-    replay.require_matching_digests()?;
     find(&replay, path)?;
     let time = Timestamp::from_millisecond(replay.changed_ms()).unwrap_or_default();
     let nodes = BackupTree(replay.state);
@@ -428,7 +433,11 @@ fn export(
     let mut sink = Sink::open(target, overwrite, path, time)?;
     for path in &paths {
         if let Some(node) = nodes.entry(path) {
-            sink.put(path, node)?;
+            let limits = nodes.entry(&roo_proto::quota::limits_path(path));
+            let quota = limits
+                .and_then(|it| it.data)
+                .map(roo_client::internals::parse_quota);
+            sink.put(path, node, quota)?;
         }
     }
     sink.finish()?;

@@ -184,6 +184,33 @@ impl BackupSource {
         Ok(replay)
     }
 
+    /// Like [`Self::read`], for a state that applications are going to use: its digests must match, and it
+    /// skips the sequence numbers that the rest of the backup has used. Warns about later ones.
+    pub(crate) fn read_for_restore(&self, moment: Moment) -> Result<Replay> {
+        let mut replay = self.read(moment)?;
+        replay.require_matching_digests()?;
+        let (zxid, mut end_ms) = (replay.state.last_zxid(), replay.changed_ms());
+        if moment != Moment::Latest && !self.path.is_file() {
+            let rest = Range {
+                from: Some(Moment::Zxid(zxid)),
+                to: Moment::Latest,
+            };
+            // The operator may have chosen this moment because the rest is damaged. The warning says
+            // how far it could be read.
+            let _ = self.for_each_history(rest, Some(zxid), &mut |history, _| {
+                Ok(history.skip_used_sequences(&mut replay.state, &mut end_ms)?)
+            });
+        }
+        terminal::print_warnings(&[format!(
+            "The backup has the sequence numbers up to {}, and the data up to {}. An application \
+             that used the restored nodes after that sees them go back, and may get a number twice. \
+             Restart it. A ClickHouse table can lose rows: delete its nodes, and run SYSTEM RESTORE REPLICA.",
+            terminal::utc(end_ms),
+            terminal::utc(replay.changed_ms()),
+        )]);
+        Ok(replay)
+    }
+
     /// Reconstructs the state as of `moment` from a continuous backup that is already open.
     pub(crate) fn read_from(&self, backup: &ContinuousBackup, moment: Moment) -> Result<Replay> {
         let (disk, plan) = (self.keys.disk()?, backup.catalogue.plan(moment)?);

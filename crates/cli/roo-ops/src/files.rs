@@ -173,7 +173,9 @@ pub(crate) fn check_all(
     with_output(|stream| {
         let mut report = Report::new(stream, out.is_json(), Arc::clone(disk));
         snapshot::check(snapshots, &mut report)?;
-        if !list_logs(disk.as_ref(), logs)?.is_empty() {
+        if let Some(newest) = list_logs(disk.as_ref(), logs)?.pop() {
+            report.live_log =
+                roo_store::recovery::is_live_copy(disk.as_ref(), snapshots).then_some(newest.path);
             log::check_without_digests(logs, &mut report)?;
         }
         Ok(report.is_intact)
@@ -199,6 +201,8 @@ struct Report<'o> {
     json: bool,
     /// Whether no damage has been reported so far.
     is_intact: bool,
+    /// The log that a server was writing while the files were copied.
+    live_log: Option<PathBuf>,
     /// Reads the files, and decrypts them if keys were given.
     disk: Arc<dyn Disk>,
 }
@@ -209,6 +213,7 @@ impl<'o> Report<'o> {
             out,
             json,
             is_intact: true,
+            live_log: None,
             disk,
         }
     }

@@ -67,10 +67,7 @@ pub fn run(
     if let Some(data_dir) = bootstrap.data_dir() {
         return bootstrap.run(data_dir, &arguments.source, &arguments.when, &connect, out);
     }
-    let replay = arguments.source.read(arguments.when.moment())?;
-    replay
-        .require_matching_digests()
-        .map_err(anyhow::Error::from)?;
+    let replay = arguments.source.read_for_restore(arguments.when.moment())?;
     if let Some(target) = &arguments.new_ensemble {
         if connect.is_given() {
             let text = "--new-ensemble doesn't connect to a server; leave out these options";

@@ -6,6 +6,7 @@
 //! - [`output`]: results as text or as JSON.
 //! - [`connect`]: the connection options.
 //! - [`errors`]: the messages for operations that a server refused.
+//! - [`quotas`]: copies quotas along with their nodes.
 //! - `signals`: the signals that the process receives.
 //! - [`other_tools`]: maps the command names of other tools to ours, for suggestions.
 //! - [`shell`]: the shell, zkCli's commands, and `tree`, `cp`, `export` and the like.
@@ -24,6 +25,7 @@ pub mod failure;
 pub mod mirror;
 pub mod other_tools;
 pub mod output;
+pub mod quotas;
 pub mod shell;
 mod signals;
 pub mod terminal;

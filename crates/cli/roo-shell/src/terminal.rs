@@ -176,6 +176,13 @@ pub fn confirm() -> Result<bool> {
     Ok(is_yes)
 }
 
+/// Prints sentences about the side effects of a command to standard error.
+pub fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        print_stderr(format_args!("Note: {}", escape(warning)));
+    }
+}
+
 /// Prints text and flushes it.
 pub fn print_text(text: &str) -> Result<()> {
     print_raw(&escape_multiline(text))

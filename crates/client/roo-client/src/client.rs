@@ -32,7 +32,7 @@ mod feed_pages;
 mod multis;
 mod operations;
 mod pages;
-mod quotas;
+pub(crate) mod quotas;
 mod trees;
 mod watching;
 

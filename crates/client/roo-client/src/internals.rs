@@ -1,14 +1,17 @@
 //! What RooKeeper's own programs and its simulator need beyond the public API. It can change in any release.
 
 pub use crate::client::detached;
+pub use crate::client::quotas::{format_quota, parse_quota};
 #[cfg(feature = "driver")]
 pub use crate::driver::exchange;
 pub use crate::event::{EventMemory, HeldEvent};
 pub use crate::hub::Hub;
 pub use crate::recipes::kazoo::block_kazoo;
+pub use crate::subtree::counters::{
+    Loss, Losses, MAX_ACL_WRITES, RestoreSupport, next_sequence, set_next_sequence,
+};
 pub use crate::subtree::search::depth;
 pub use crate::subtree::search::{data_contains, name_matches};
-pub use crate::subtree::sequence::{COUNTER_CHILD, next_sequence};
 pub use crate::subtree::write::check_size;
 
 pub mod hosts {

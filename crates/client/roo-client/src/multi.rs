@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use roo_proto::acl::Acl;
+use roo_proto::keeper::KeeperOp;
 use roo_proto::request::{Create, MultiOp, MultiReadOp, RequestAcl};
 use roo_proto::stat::Stat;
 
@@ -44,6 +45,15 @@ enum Op {
     Check {
         path: String,
         version: i32,
+    },
+    RaiseVersion {
+        path: String,
+        data: Option<Vec<u8>>,
+        version: i32,
+    },
+    RaiseSequence {
+        path: String,
+        next: i32,
     },
 }
 
@@ -97,6 +107,24 @@ impl Multi {
         self
     }
 
+    /// Adds a [`KeeperOp::RaiseVersion`].
+    pub(crate) fn raise_version(mut self, path: &str, data: Option<&[u8]>, version: i32) -> Self {
+        let (path, data) = (path.to_owned(), data.map(<[u8]>::to_vec));
+        self.0.push(Op::RaiseVersion {
+            path,
+            data,
+            version,
+        });
+        self
+    }
+
+    /// Adds a [`KeeperOp::RaiseSequence`].
+    pub(crate) fn raise_sequence(mut self, path: &str, next: i32) -> Self {
+        let path = path.to_owned();
+        self.0.push(Op::RaiseSequence { path, next });
+        self
+    }
+
     /// The number of operations.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -119,6 +147,8 @@ impl Multi {
             Op::Create { path, .. }
             | Op::Set { path, .. }
             | Op::Delete { path, .. }
+            | Op::RaiseVersion { path, .. }
+            | Op::RaiseSequence { path, .. }
             | Op::Check { path, .. } => path.as_str(),
         })
     }
@@ -150,6 +180,14 @@ impl Multi {
                     path,
                     version: *version,
                 },
+                Op::RaiseVersion { data, version, .. } => MultiOp::Keeper(KeeperOp::RaiseVersion {
+                    path,
+                    version: *version,
+                    data: data.as_deref(),
+                }),
+                Op::RaiseSequence { next, .. } => {
+                    MultiOp::Keeper(KeeperOp::RaiseSequence { path, next: *next })
+                }
                 Op::Check { version, .. } => MultiOp::Check {
                     path,
                     version: *version,

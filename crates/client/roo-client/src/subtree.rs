@@ -7,6 +7,7 @@
 // or restores nodes calls `read` for both sides, then `diff`, then `write`. Reading takes many
 // requests, so the result may be inconsistent if other clients write in the meantime.
 
+pub(crate) mod counters;
 mod delete;
 mod diff;
 mod follow;
@@ -14,7 +15,6 @@ mod image;
 mod monitor;
 mod read;
 pub(crate) mod search;
-pub(crate) mod sequence;
 pub(crate) mod write;
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub struct Entry {
     /// The access control list; see [`crate::acls::is_hidden`].
     pub acl: Vec<Acl>,
     /// The kind of node, if known. `None` means that the node isn't ephemeral, but may be of any
-    /// other kind: servers don't reveal which nodes are containers or have a time to live.
+    /// other kind: only RooKeeper reveals which nodes are containers or have a time to live.
     pub kind: Option<NodeKind>,
     /// The metadata.
     pub stat: Stat,
@@ -79,10 +79,14 @@ impl Entry {
 
     /// The change that creates a copy; `None` for an ephemeral node, which belongs to its session.
     #[must_use]
-    pub fn into_create(self) -> Option<Change> {
-        let kind = self.view().kind_or_persistent();
-        let Self { data, acl, .. } = self;
-        (kind != NodeKind::Ephemeral).then_some(Change::Create { data, acl, kind })
+    pub fn into_restore(self) -> Option<Change> {
+        (!self.view().is_ephemeral()).then_some(Change::Restore(self))
+    }
+
+    /// An upper bound for the size of the request that restores it.
+    #[must_use]
+    pub fn request_bytes(&self, path: &str) -> usize {
+        counters::request_bytes(path, self.data.as_deref().unwrap_or_default(), &self.acl)
     }
 }
 

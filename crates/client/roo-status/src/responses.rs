@@ -182,26 +182,50 @@ pub struct Problem {
     pub text: String,
 }
 
+/// The deletes that one session has made in a row.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeletionSummary {
+    /// The last transaction, in hexadecimal, and its time in ms since 1970.
+    pub zxid: String,
+    pub deleted_at: i64,
+    /// Who deleted. The address and the user are only known for recent clients.
+    pub session: String,
+    pub address: Option<String>,
+    pub user: Option<String>,
+    /// The number of deleted nodes, and whether the top of the subtree is among them.
+    pub nodes: usize,
+    pub is_complete: bool,
+}
+
 /// What the command `undo` would restore, or has restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Undo {
     /// The top of the deleted subtree.
     pub path: String,
-    /// The last transaction of the deletion, in hexadecimal, and its time in ms since 1970.
-    pub zxid: String,
-    pub deleted_at: i64,
-    /// Who deleted it. The address and the user are only known for recent clients.
-    pub session: String,
-    pub address: Option<String>,
-    pub user: Option<String>,
+    /// The deletions that could be meant, oldest first. If there are several, the caller must choose
+    /// one, and the fields after `has_more` are empty.
+    pub deletions: Vec<DeletionSummary>,
+    /// Whether smaller deletions were left out.
+    pub has_more: bool,
     /// The number of nodes that come back, and the first of their paths.
     pub nodes: usize,
     pub first_paths: Vec<String>,
     /// The number of nodes that exist again, and stay as they are.
     pub existing: usize,
-    /// The number of nodes that were ephemeral, or that the caller couldn't read.
-    pub skipped: usize,
+    /// The number of those whose versions or sequence counters are raised to their old values.
+    pub raised: usize,
+    /// The first sequential nodes that stay missing, because a node with other data has taken their name.
+    pub displaced_paths: Vec<String>,
+    /// Whether the requested node stays missing, because this deletion has only removed its ancestors.
+    pub is_path_missing: bool,
+    /// The number of nodes that the caller couldn't read.
+    pub unreadable: usize,
+    /// The open sessions that lack ephemeral nodes, which only they can create again.
+    pub affected_sessions: Vec<String>,
+    /// How the restored nodes differ from the deleted ones, and what that breaks.
+    pub warnings: Vec<String>,
     /// The number of other deletions in the subtree in the hour before.
     pub earlier: usize,
     pub is_restored: bool,

@@ -51,6 +51,22 @@ pub enum KeeperOp<'a> {
         /// The node's version; -1 means any.
         version: i32,
     },
+    /// Sets a node's data, and skips versions. Part of [`crate::restore`].
+    RaiseVersion {
+        /// The node's path.
+        path: Cow<'a, str>,
+        /// The new version, which must be later than the current one.
+        version: i32,
+        /// The new data.
+        data: Option<&'a [u8]>,
+    },
+    /// Raises a node's sequence counter, unless it's high enough. Part of [`crate::restore`].
+    RaiseSequence {
+        /// The node's path.
+        path: Cow<'a, str>,
+        /// The lowest number that the next sequential child may get.
+        next: i32,
+    },
 }
 
 impl KeeperOp<'_> {
@@ -63,6 +79,8 @@ impl KeeperOp<'_> {
             Self::RemoveRecursive { .. } => op_code::REMOVE_RECURSIVE,
             Self::CheckStat { .. } => op_code::CHECK_STAT,
             Self::TryRemove { .. } => op_code::TRY_REMOVE,
+            Self::RaiseVersion { .. } => op_code::RAISE_VERSION,
+            Self::RaiseSequence { .. } => op_code::RAISE_SEQUENCE,
         }
     }
 
@@ -74,6 +92,8 @@ impl KeeperOp<'_> {
             Self::CheckNotExists { path, .. }
             | Self::RemoveRecursive { path, .. }
             | Self::CheckStat { path, .. }
+            | Self::RaiseVersion { path, .. }
+            | Self::RaiseSequence { path, .. }
             | Self::TryRemove { path, .. } => Some(path),
         }
     }
@@ -84,6 +104,19 @@ impl KeeperOp<'_> {
             Self::CheckNotExists { path, version } | Self::TryRemove { path, version } => {
                 jute::put_string(out, path);
                 jute::put_i32(out, *version);
+            }
+            Self::RaiseVersion {
+                path,
+                version,
+                data,
+            } => {
+                jute::put_string(out, path);
+                jute::put_i32(out, *version);
+                jute::put_buffer(out, *data);
+            }
+            Self::RaiseSequence { path, next } => {
+                jute::put_string(out, path);
+                jute::put_i32(out, *next);
             }
             Self::RemoveRecursive { path, limit } => {
                 jute::put_string(out, path);
@@ -175,6 +208,8 @@ pub(crate) const fn is_keeper_op(op: i32) -> bool {
             | op_code::REMOVE_RECURSIVE
             | op_code::CHECK_STAT
             | op_code::TRY_REMOVE
+            | op_code::RAISE_VERSION
+            | op_code::RAISE_SEQUENCE
     )
 }
 
@@ -199,6 +234,12 @@ pub(crate) fn decode_op<'a>(op: i32, r: &mut Reader<'a>) -> Result<KeeperOp<'a>,
             version: number,
             stat: Stat::decode(r)?,
         },
+        op_code::RAISE_VERSION => KeeperOp::RaiseVersion {
+            path,
+            version: number,
+            data: r.buffer()?,
+        },
+        op_code::RAISE_SEQUENCE => KeeperOp::RaiseSequence { path, next: number },
         _ => KeeperOp::TryRemove {
             path,
             version: number,
@@ -219,7 +260,12 @@ pub(crate) fn request<'a>(op: i32, r: &mut Reader<'a>) -> Result<Request<'a>, Ba
         op_code::KEEPER_MULTI => Request::Multi(request::multi(op, r)?),
         op_code::KEEPER_MULTI_READ => Request::KeeperMultiRead(multi_read(r)?),
         op_code::CHILDREN_PAGE => Request::ChildrenPage(PageRequest::decode(r)?),
-        _ if is_keeper_op(op) => Request::Keeper(decode_op(op, r)?),
+        op_code::GET_OWNER => Request::GetOwner {
+            path: r.required_string()?,
+        },
+        _ if is_keeper_op(op) && op_code::is_keeper_extension(op) => {
+            Request::Keeper(decode_op(op, r)?)
+        }
         _ => return Err(BadRequest::Unknown),
     })
 }

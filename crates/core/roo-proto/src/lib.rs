@@ -10,6 +10,7 @@
 //! - [`keeper`][]: ClickHouse Keeper's extensions of the protocol
 //! - [`pages`][]: RooKeeper's own request for a part of a node's children
 //! - [`feed`][]: RooKeeper's own request for the changes in a subtree
+//! - [`restore`][]: RooKeeper's own requests that keep a node's kind and counters
 //! - [`admin`][]: RooKeeper's own requests for operators
 //! - [`four_letter_word`][]: what operators send instead of a handshake
 //! - [`txn`][]: transactions, the changes that the leader proposes
@@ -55,6 +56,7 @@ pub mod quota;
 pub mod recovery;
 pub mod reply;
 pub mod request;
+pub mod restore;
 pub mod settings;
 pub mod stat;
 pub mod txn;

@@ -42,11 +42,14 @@ pub const CHECK_STAT: i32 = 504;
 pub const TRY_REMOVE: i32 = 505;
 pub const FILTERED_LIST_WITH_DATA: i32 = 506;
 pub const LIST_RECURSIVE: i32 = 507;
+/// RooKeeper's own parts of a [`KEEPER_MULTI`]; see [`crate::restore`].
+pub const RAISE_VERSION: i32 = 990;
+pub const RAISE_SEQUENCE: i32 = 991;
 /// RooKeeper's extension for admin commands; see [`crate::admin`]. RooKeeper's opcodes are far
 /// above Apache ZooKeeper's (from 1) and ClickHouse Keeper's (from 500), to avoid collisions.
 pub const ADMIN: i32 = 0x726F_6F01;
 /// The internal opcode for a [`MULTI`] from a ClickHouse Keeper client, which allows more
-/// operations. Clients must not send this number. See [`crate::keeper`].
+/// operations. Only clients of [`crate::restore`] may send this number. See [`crate::keeper`].
 pub const KEEPER_MULTI: i32 = 0x726F_6F02;
 /// The internal opcode for a [`MULTI_READ`] from a ClickHouse Keeper client, which has different
 /// operations and replies. Clients must not send this number.
@@ -55,6 +58,8 @@ pub const KEEPER_MULTI_READ: i32 = 0x726F_6F03;
 pub const CHILDREN_PAGE: i32 = 0x726F_6F04;
 /// RooKeeper's extension for reading the changes in a subtree; see [`crate::feed`].
 pub const FEED: i32 = 0x726F_6F05;
+/// RooKeeper's extension that returns a node's stored owner as a long; see [`crate::restore`].
+pub const GET_OWNER: i32 = 0x726F_6F06;
 pub const CREATE_SESSION: i32 = -10;
 pub const CLOSE_SESSION: i32 = -11;
 pub const ERROR: i32 = -1;
@@ -69,7 +74,7 @@ pub const fn name(op: i32) -> &'static str {
         DELETE | DELETE_CONTAINER => "delete",
         REMOVE_RECURSIVE => "removeRecursive",
         TRY_REMOVE => "tryRemove",
-        EXISTS => "exists",
+        EXISTS | GET_OWNER => "exists",
         GET_DATA => "getData",
         SET_DATA => "setData",
         GET_ACL => "getACL",
@@ -149,7 +154,8 @@ pub const fn is_keeper_extension(op: i32) -> bool {
 #[must_use]
 pub const fn reads_tree(op: i32) -> bool {
     if op >= FIRST_EXTENSION {
-        return matches!(op, CHILDREN_PAGE | FEED) || (is_keeper_extension(op) && !is_write(op));
+        return matches!(op, CHILDREN_PAGE | FEED | GET_OWNER)
+            || (is_keeper_extension(op) && !is_write(op));
     }
     matches!(
         op,

@@ -111,6 +111,13 @@ pub fn sequential(prefix: &str, sequence: i32) -> String {
     [prefix, core::str::from_utf8(&digits).unwrap_or_default()].concat()
 }
 
+/// Whether a path or a name ends with ten digits, like that of a sequential node.
+#[must_use]
+pub fn looks_sequential(path: &str) -> bool {
+    let suffix = path.as_bytes().last_chunk::<10>();
+    suffix.is_some_and(|it| it.iter().all(u8::is_ascii_digit))
+}
+
 /// Whether `path` is `ancestor` or one of its descendants.
 #[must_use]
 pub fn is_under(path: &str, ancestor: &str) -> bool {

@@ -238,6 +238,9 @@ pub enum Request<'a> {
     /// The reads of [`op_code::KEEPER_MULTI_READ`].
     KeeperMultiRead(Vec<Self>),
     ChildrenPage(PageRequest<'a>),
+    GetOwner {
+        path: Cow<'a, str>,
+    },
 }
 
 /// The arguments of reconfig; a null string means that the argument is absent.

@@ -29,6 +29,7 @@ use crate::tree::{NodeId, NodeKind, kind_of};
 mod keeper;
 mod memory_limit;
 mod permission_cache;
+mod restore;
 
 use permission_cache::PermissionCache;
 
@@ -153,6 +154,7 @@ fn check(p: &mut Preparer<'_>, request: &Request<'_>) -> CheckResult<Txn> {
         | Request::FilteredList(_)
         | Request::ListRecursive { .. }
         | Request::KeeperMultiRead(_)
+        | Request::GetOwner { .. }
         | Request::ChildrenPage(_) => Err(ErrorCode::UNIMPLEMENTED),
     }
 }
@@ -486,6 +488,18 @@ impl Preparer<'_> {
         validate(path)?;
         let node = self.node(path)?;
         self.check_permission(&node, PERM_WRITE)?;
+        let version = next_version(node.stat.version, version);
+        self.write_data(path, node, data, version)
+    }
+
+    /// `version` is the new one. As in Apache ZooKeeper, a quota's refusal comes before its error.
+    fn write_data(
+        &mut self,
+        path: &str,
+        node: PendingNode,
+        data: Option<&[u8]>,
+        version: CheckResult<i32>,
+    ) -> CheckResult<Txn> {
         let new_bytes = data.map_or(0, <[u8]>::len);
         let op = QuotaOp::SetData {
             old_bytes: node.data_length,
@@ -493,7 +507,7 @@ impl Preparer<'_> {
         };
         quota::check_text(path, data)?;
         quota::check(self.state, &self.overlay.usage, path, op)?;
-        let version = next_version(node.stat.version, version)?;
+        let version = version?;
         self.reserve_data(path, node.data_length, new_bytes)?;
         self.stage_usage(path, op.usage());
         self.stage_data(path, node, data, version);

@@ -153,6 +153,7 @@ impl ReadContext<'_> {
             Request::ListRecursive { path, limit } => self.list_recursive(path, *limit, out)?,
             Request::KeeperMultiRead(reads) => self.keeper_multi_read(reads, out)?,
             Request::ChildrenPage(request) => self.children_page(request, out)?,
+            Request::GetOwner { path } => jute::put_i64(out, tree.owner(self.find_readable(path)?)),
             Request::Keeper(KeeperOp::CheckNotExists { path, version }) => {
                 self.check_not_exists(path, *version)?;
             }

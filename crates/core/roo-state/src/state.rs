@@ -279,6 +279,16 @@ impl State {
         self.digests.iter().copied()
     }
 
+    /// Makes sure that no sequential child of `path` gets a number below `next`. This is for a restored
+    /// state that no server has yet: in an ensemble, only transactions may change the tree.
+    pub fn raise_sequence(&mut self, path: &str, next: i32) {
+        if let Some(node) = self.tree.find(path)
+            && (0..next).contains(&self.tree.persisted(node).cversion)
+        {
+            self.tree.change_stat(node, |stat| stat.cversion = next);
+        }
+    }
+
     /// Repairs a state after loading it: adds missing system nodes, updates the quota counts, and
     /// deletes the ephemeral nodes of unknown sessions. Returns these sessions.
     pub fn repair_after_load(&mut self) -> Vec<SessionId> {

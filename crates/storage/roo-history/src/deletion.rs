@@ -1,9 +1,14 @@
-//! Finds the nodes that a recursive delete has removed. Clients delete a subtree from the bottom up, in
-//! many transactions, so it's already empty right before its top node is deleted.
+//! Finds the deletions in a subtree, and the nodes that each has removed. Clients delete a subtree from
+//! the bottom up, in many transactions, and the log doesn't mark those as one operation.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use roo_proto::acl::Acl;
 use roo_proto::ids::Zxid;
-use roo_proto::path::is_under;
+use roo_proto::path::{is_under, split};
+use roo_proto::restore::COUNTER_CHILD;
+use roo_proto::stat::Stat;
 use roo_proto::txn::TxnHeader;
 use roo_store::error::StoreError;
 
@@ -11,129 +16,246 @@ use crate::changes::{NodeWrite, Operation, for_each_write};
 use crate::history::{History, Step};
 use crate::replay::Replay;
 
-/// The longest pause within one recursive delete, in ms. It's long enough to span a leader
-/// election.
+/// The longest pause within one deletion, in ms. It's long enough to span a leader election.
 const MAX_PAUSE_MS: i64 = 30_000;
 
-/// How far before a recursive delete to count other deletions in its subtree, in ms.
+/// For how long before a deletion other deletes are counted, in ms.
 const LOOKBACK_MS: i64 = 3_600_000;
 
-/// The transactions that deleted a subtree. The log doesn't mark them as one operation, so they are
-/// inferred: the deletions in the subtree that one session made in a row, without a long pause and
-/// without making any other write to the subtree.
-#[derive(Debug)]
-pub struct RecursiveDelete<'p> {
-    /// The path of the subtree's root.
-    top: &'p str,
-    /// The transaction that deleted the top node.
-    last: TxnHeader,
-    /// The first transaction of the recursive delete, judging by the writes observed so far.
+/// Applications routinely delete fewer nodes in a row.
+const MIN_ATTEMPT_NODES: usize = 100;
+
+/// How many finished deletions are kept. A busy application makes millions.
+const MAX_KEPT: usize = 1000;
+
+/// The deletes that one session has made in a subtree in a row: without a long pause, without another
+/// write to the subtree, and at most until its top node is gone.
+#[derive(Clone, Copy, Debug)]
+pub struct Deletion {
     first: Zxid,
-    /// The time of the session's latest write to the subtree, if that was a deletion.
-    previous_ms: Option<i64>,
-    /// The number of deletions in the subtree, by any session, within [`LOOKBACK_MS`] before
-    /// `last`.
-    recent_deletions: usize,
-    /// How many of the `recent_deletions` came before `first`.
-    earlier_deletions: usize,
+    began_ms: i64,
+    /// Its last transaction.
+    pub last: TxnHeader,
+    pub nodes: usize,
+    /// The number of other deletes in the subtree in the hour before it began.
+    pub earlier: usize,
+    /// Whether it has removed the top node.
+    pub is_complete: bool,
+    /// Whether it has gone up a level, as one does to delete a subtree.
+    is_recursive: bool,
+    /// Whether its session has also written to the subtree in other ways, as an application does.
+    is_by_writer: bool,
+    /// The depth of its latest node.
+    depth: usize,
 }
 
-/// A node as it was right before its deletion.
+/// A node as it was right before it was deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct DeletedNode<'a> {
     pub path: &'a str,
     pub data: Option<&'a [u8]>,
     pub acl: &'a [Acl],
+    pub stat: Stat,
     /// A session id, the encoding of a container or TTL node, or 0.
     pub owner: i64,
 }
 
-const fn is_deletion(write: &NodeWrite<'_>) -> bool {
+/// Groups the deletes at and below one node.
+#[derive(Debug, Default)]
+pub struct DeletionFinder<'p> {
+    top: &'p str,
+    /// By their sessions, the deletions that may go on.
+    open: HashMap<i64, Deletion>,
+    finished: Vec<Deletion>,
+    /// The first [`MAX_KEPT`] sessions that have created or changed a node.
+    writers: HashSet<i64>,
+    /// The deletion with the latest delete.
+    latest: Option<Deletion>,
+    /// The numbers of deletes within [`LOOKBACK_MS`], with the time at which each count began.
+    recent: VecDeque<(i64, usize)>,
+}
+
+const fn is_delete(write: &NodeWrite<'_>) -> bool {
     matches!(write.operation, Operation::Delete | Operation::Reap)
 }
 
-impl<'p> RecursiveDelete<'p> {
-    /// Starts the search, given the transaction that deleted `top`.
+impl<'p> DeletionFinder<'p> {
     #[must_use]
-    pub const fn ending_with(last: TxnHeader, top: &'p str) -> Self {
+    pub fn new(top: &'p str) -> Self {
         Self {
             top,
-            last,
-            first: last.zxid,
-            previous_ms: None,
-            recent_deletions: 0,
-            earlier_deletions: 0,
+            ..Self::default()
         }
     }
 
-    /// Processes one write. Call this for each write in the log, oldest first.
+    /// Call this for each write in the log, oldest first.
     pub fn observe(&mut self, header: &TxnHeader, write: &NodeWrite<'_>) {
-        if header.zxid > self.last.zxid || !is_under(write.path, self.top) {
+        if !is_under(write.path, self.top) || write.path.ends_with(COUNTER_CHILD) {
             return;
         }
-        let is_within = |from: i64, to: i64, ms| to.saturating_sub(from) <= ms;
-        if header.client_id == self.last.client_id {
-            if !self
-                .previous_ms
-                .is_some_and(|at| is_within(at, header.time, MAX_PAUSE_MS))
-            {
-                (self.first, self.earlier_deletions) = (header.zxid, self.recent_deletions);
+        let is_top = write.path == self.top;
+        let mut open = self.open.remove(&header.client_id);
+        let has_ended = |it: &mut Deletion| {
+            it.last.zxid != header.zxid && (!is_delete(write) || it.age_ms(header) > MAX_PAUSE_MS)
+        };
+        self.finish(open.take_if(has_ended));
+        if is_top && write.operation == Operation::Create {
+            self.recent.clear();
+        }
+        if !is_delete(write) {
+            self.open.extend(open.map(|it| (header.client_id, it)));
+            if self.writers.len() < MAX_KEPT {
+                self.writers.insert(header.client_id);
             }
-            self.previous_ms = is_deletion(write).then_some(header.time);
+            return;
         }
-        if is_deletion(write) && is_within(header.time, self.last.time, LOOKBACK_MS) {
-            self.recent_deletions += 1;
-        }
-        // Deletions before this creation belong to an earlier subtree with the same path.
-        if write.operation == Operation::Create && write.path == self.top {
-            (self.previous_ms, self.recent_deletions) = (None, 0);
+        self.count_delete(header);
+        let depth = write.path.matches('/').count();
+        let mut deletion = open.unwrap_or_else(|| Deletion {
+            first: header.zxid,
+            began_ms: header.time,
+            last: *header,
+            nodes: 0,
+            earlier: self.recent.iter().map(|it| it.1).sum::<usize>() - 1,
+            is_complete: false,
+            is_recursive: false,
+            is_by_writer: self.writers.contains(&header.client_id),
+            depth,
+        });
+        deletion.nodes += 1;
+        deletion.is_recursive |= depth < deletion.depth;
+        (deletion.last, deletion.depth, deletion.is_complete) = (*header, depth, is_top);
+        self.latest = Some(deletion);
+        match write.operation {
+            // The server only removes what is empty or expired.
+            Operation::Reap => {}
+            _ if is_top => self.complete(deletion),
+            _ => drop(self.open.insert(header.client_id, deletion)),
         }
     }
 
-    /// The last transaction of the recursive delete.
+    /// Adds a delete to `recent`. From time to time, also finishes the deletions of quiet sessions.
+    fn count_delete(&mut self, header: &TxnHeader) {
+        let age = |since: i64| header.time.saturating_sub(since);
+        if let Some((_, count)) = self.recent.back_mut().filter(|it| age(it.0) < MAX_PAUSE_MS) {
+            *count += 1;
+            return;
+        }
+        self.recent.retain(|it| age(it.0) <= LOOKBACK_MS);
+        self.recent.push_back((header.time, 1));
+        let ended = self
+            .open
+            .extract_if(|_, it| it.age_ms(header) > MAX_PAUSE_MS);
+        let ended: Vec<_> = ended.map(|(_, it)| it).collect();
+        self.finish(ended);
+    }
+
+    fn finish(&mut self, deletions: impl IntoIterator<Item = Deletion>) {
+        self.finished.extend(deletions);
+        if self.finished.len() > 2 * MAX_KEPT {
+            self.finished.sort_by_key(Deletion::rank);
+            self.finished.truncate(MAX_KEPT);
+        }
+    }
+
+    /// Once the top node is gone, nobody means the application's routine deletes from before. Others may
+    /// have been a first attempt to delete the subtree.
+    fn complete(&mut self, deletion: Deletion) {
+        self.finished.extend(self.open.drain().map(|(_, it)| it));
+        self.finished.retain(|it| {
+            let most_routine = if it.is_by_writer {
+                MIN_ATTEMPT_NODES - 1
+            } else {
+                1
+            };
+            it.is_complete || it.is_recursive || it.nodes > most_routine
+        });
+        self.finish([deletion]);
+    }
+
+    /// The deletion that contains the latest delete, also if the server has made it.
     #[must_use]
-    pub const fn last(&self) -> TxnHeader {
-        self.last
+    pub const fn latest(&self) -> Option<Deletion> {
+        self.latest
     }
 
-    /// The zxid just before the recursive delete began.
+    /// The deletions that somebody who misses the subtree could mean, the largest first.
+    #[must_use]
+    pub fn candidates(mut self) -> Vec<Deletion> {
+        self.finished.extend(self.open.into_values());
+        self.finished.sort_by_key(Deletion::rank);
+        if self.finished.is_empty() {
+            self.finished
+                .extend(self.latest.filter(|it| it.is_complete));
+        }
+        self.finished
+    }
+}
+
+impl Deletion {
+    const fn age_ms(&self, now: &TxnHeader) -> i64 {
+        now.time.saturating_sub(self.last.time)
+    }
+
+    const fn rank(&self) -> Reverse<(bool, bool, usize, Zxid)> {
+        Reverse((
+            self.is_complete,
+            self.is_recursive,
+            self.nodes,
+            self.last.zxid,
+        ))
+    }
+
+    /// Whether logs that begin at this time could lack its first part, or the deletion that was meant.
+    #[must_use]
+    pub const fn may_need_logs_before(&self, start_ms: i64) -> bool {
+        !self.is_complete || self.began_ms.saturating_sub(start_ms) <= MAX_PAUSE_MS
+    }
+
+    /// The zxid just before it began.
     #[must_use]
     pub const fn zxid_before(&self) -> Zxid {
         Zxid(self.first.0.saturating_sub(1))
     }
 
-    /// The number of other deletions in the subtree in the hour before this recursive delete.
-    #[must_use]
-    pub const fn earlier_deletions(&self) -> usize {
-        self.earlier_deletions
-    }
-
-    /// Passes each deleted node to `visit`, with its last content, children first. That includes
-    /// nodes that others deleted meanwhile, such as containers that had become empty. `replay` must
-    /// be at [`RecursiveDelete::zxid_before`].
+    /// Passes its nodes at and below `top` to `visit`, until that returns false. `replay` must be at
+    /// [`Self::zxid_before`].
+    ///
+    /// Up to `end`, it also passes the same paths and their ancestors whenever anybody deletes them. An
+    /// ancestor must come back too, such as a container that had become empty, and a later node at the
+    /// same path may have used more sequence numbers.
     ///
     /// # Errors
     /// If a log is damaged, or a record is missing.
     pub fn nodes(
         &self,
+        (top, end): (&str, Zxid),
         history: &History,
         replay: &mut Replay,
-        visit: &mut dyn FnMut(&DeletedNode<'_>),
+        visit: &mut dyn FnMut(&DeletedNode<'_>) -> bool,
     ) -> Result<(), StoreError> {
-        history.replay(replay, self.last.zxid, |step| {
-            let Step::Before(state, _, txn) = step else {
+        let (mut needed, mut is_wanted) = (HashSet::new(), true);
+        history.replay(replay, end, |step| {
+            let Step::Before(state, header, txn) = step else {
                 return Ok(());
             };
             let tree = &state.tree;
+            let is_own = header.client_id == self.last.client_id && header.zxid <= self.last.zxid;
             for_each_write(txn, &mut |write| {
-                if is_deletion(&write)
-                    && is_under(write.path, self.top)
-                    && let Some(id) = tree.find(write.path)
+                let path = write.path;
+                if is_wanted
+                    && is_delete(&write)
+                    && is_under(path, top)
+                    && (is_own || needed.contains(path))
+                    && let Some(id) = tree.find(path)
                 {
-                    visit(&DeletedNode {
-                        path: write.path,
+                    needed.insert(path.to_owned());
+                    needed.extend(split(path).map(|(parent, _)| parent.to_owned()));
+                    is_wanted = visit(&DeletedNode {
+                        path,
                         data: tree.data(id),
                         acl: tree.acls.list(tree.acl_id(id)),
+                        stat: tree.stat(id),
                         owner: tree.owner(id),
                     });
                 }
@@ -146,42 +268,79 @@ impl<'p> RecursiveDelete<'p> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Operation::{Create, Delete, SetData};
+    use Operation::{Create, Delete, Reap, SetData};
 
-    #[test]
-    fn a_recursive_delete_is_one_sessions_deletions_in_a_row() {
-        // Session 1 deletes /a/x at 0 s. Then comes this write, and session 1 deletes /a.
-        for (session, seconds, operation, path, expected) in [
-            (1, 1, Delete, "/a/y", (0, 0)),
-            (2, 1, Create, "/a/y", (0, 0)),
-            (1, 1, SetData, "/ab", (0, 0)),
-            (1, 1, SetData, "/a", (2, 1)),
-            (1, 60, Delete, "/a/y", (1, 1)),
-            (1, 7200, Delete, "/a/y", (1, 0)),
-            (2, 1, Create, "/a", (2, 0)),
-        ] {
-            let header = |zxid, client_id, seconds: i64| TxnHeader {
+    /// Each write has its session and its time in seconds.
+    fn find(writes: &[(i64, i64, Operation, &str)]) -> DeletionFinder<'static> {
+        let mut finder = DeletionFinder::new("/a");
+        for (zxid, &(client_id, seconds, operation, path)) in (1..).zip(writes) {
+            let header = TxnHeader {
                 zxid: Zxid(zxid),
                 client_id,
                 cxid: 0,
                 time: seconds * 1000,
             };
-            let write = |operation, path| NodeWrite {
-                operation,
-                path,
-                data: None,
-                acl: None,
-            };
-            let last = header(3, 1, seconds);
-            let mut found = RecursiveDelete::ending_with(last, "/a");
-            found.observe(&header(1, 1, 0), &write(Delete, "/a/x"));
-            found.observe(&header(2, session, seconds), &write(operation, path));
-            found.observe(&last, &write(Delete, "/a"));
-            assert_eq!(
-                (found.zxid_before().0, found.earlier_deletions()),
-                expected,
-                "{operation:?} {path} at {seconds} s"
+            finder.observe(
+                &header,
+                &NodeWrite {
+                    operation,
+                    path,
+                    data: None,
+                    acl: None,
+                },
             );
+        }
+        finder
+    }
+
+    #[test]
+    fn a_deletion_is_one_sessions_deletes_in_a_row() {
+        for (between, expected) in [
+            ((1, 1, Delete, "/a/y"), (0, 0)),
+            ((2, 1, Create, "/a/y"), (0, 0)),
+            ((1, 1, SetData, "/ab"), (0, 0)),
+            ((1, 1, SetData, "/a"), (2, 1)),
+            ((1, 60, Delete, "/a/y"), (1, 1)),
+            ((1, 7200, Delete, "/a/y"), (1, 0)),
+            ((2, 1, Delete, "/a"), (2, 2)),
+        ] {
+            let writes = [
+                (1, 0, Delete, "/a/x"),
+                between,
+                (1, between.1, Delete, "/a"),
+            ];
+            let found = find(&writes).latest().unwrap();
+            assert_eq!(
+                (found.zxid_before().0, found.earlier),
+                expected,
+                "{between:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_deletion_that_could_be_meant_is_a_candidate() {
+        let (job, top, reaped) = (
+            (1, 0, Delete, "/a/q/job"),
+            (2, 0, Delete, "/a"),
+            (0, 0, Reap, "/a"),
+        );
+        let cases: [(&[_], &[i64]); 8] = [
+            (&[job, job, top], &[2, 1]),
+            (&[(1, 0, Create, "/a/q"), job, job, top], &[2]),
+            (&[job, top], &[2]),
+            (&[top, job], &[2, 1]),
+            (&[top, top], &[2, 2]),
+            (&[job, (1, 0, Delete, "/a/q"), top], &[2, 1]),
+            (&[job, reaped], &[1]),
+            (&[reaped], &[0]),
+        ];
+        for (writes, sessions) in cases {
+            let found = find(writes)
+                .candidates()
+                .into_iter()
+                .map(|it| it.last.client_id);
+            assert_eq!(found.collect::<Vec<_>>(), sessions, "{writes:?}");
         }
     }
 }

@@ -135,6 +135,31 @@ impl History {
         Ok(())
     }
 
+    /// Raises the sequence counters in `state` past all numbers that later records have used. `end_ms`
+    /// becomes the time of the last record that could be read.
+    ///
+    /// # Errors
+    /// If a log is damaged, or a record is missing.
+    pub fn skip_used_sequences(&self, state: &mut State, end_ms: &mut i64) -> Result<(), StoreError> {
+        let mut reader = self.records_after(state.last_zxid())?;
+        while let Some(record) = reader.next_record()? {
+            let (header, txn, _) = decode(&record)?;
+            *end_ms = header.time;
+            let parts = match &txn {
+                Txn::Multi(parts) if !parts.iter().any(|it| matches!(it, Txn::Error(_))) => parts,
+                single => std::slice::from_ref(single),
+            };
+            for part in parts {
+                if let Txn::Create { node, .. } | Txn::CreateContainer(node) | Txn::CreateTtl { node, .. } = part
+                    && let Some((parent, _)) = roo_proto::path::split(&node.path)
+                {
+                    state.raise_sequence(parent, node.parent_cversion);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The zxid of the last change up to `moment`. Tolerates a few records whose times are out of
     /// order.
     ///

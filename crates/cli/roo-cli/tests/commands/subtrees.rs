@@ -7,7 +7,7 @@ use roo_client::subtree::{self, Atomicity, Change};
 use roo_client::{Client, NodeKind, Options, acls};
 
 use crate::support::process::roo;
-use crate::support::{Fixture, Output};
+use crate::support::{Fixture, Output, args};
 
 /// The commands that copy `TOP` to the target: those for the source, then those for the target.
 const COPIERS: [(&str, &str, &str); 7] = [
@@ -27,9 +27,6 @@ const COPIERS: [(&str, &str, &str); 7] = [
     ("cp", "cp -r TOP /cp", ""),
     ("mv", "mv TOP /mv", ""),
 ];
-
-/// Servers don't reveal containers and times to live, so only copies from files have them.
-const WITHOUT_KIND: &[&str] = &["import", "migrate", "mirror", "cp", "mv"];
 
 /// A subtree whose node `n` is unusual.
 #[derive(Default)]
@@ -86,7 +83,7 @@ async fn containers_and_times_to_live() {
     let ttl = NodeKind::PersistentTtl(Duration::from_secs(3600));
     for kind in [NodeKind::Container, ttl] {
         let mut case = case(open(Some("x"), kind));
-        case.lost_by = WITHOUT_KIND;
+        case.lost_by = &["mirror"];
         check(case).await;
     }
 }
@@ -106,14 +103,90 @@ async fn a_hidden_acl() {
 }
 
 #[tokio::test]
-async fn a_sequence_counter() {
-    let mut counted = case(open(Some("x"), NodeKind::Persistent));
-    // More than fit into one transaction of any copier.
-    let (child, count) = ("gone".into(), 1001);
-    let advance = Change::AdvanceSequence { child, count };
-    counted.changes.push(("", advance));
-    counted.lost_by = &["import", "backup", "mirror", "cp", "mv"];
+async fn counters_and_versions() {
+    let mut counted = case(open(None, NodeKind::Persistent));
+    let (data, from, to) = ("x".into(), 0, 2_000_000_000);
+    let (acl, version) = (acls::open(), 0.into());
+    counted.changes.extend([
+        ("/child", open(Some(""), NodeKind::Persistent)),
+        ("", Change::RaiseSequence { next: to }),
+        ("", Change::RaiseVersion { data, from, to }),
+        ("", Change::SetAcl { acl, version }),
+    ]);
+    (counted.nodes, counted.lost_by) = (3, &["mirror"]);
     check(counted).await;
+}
+
+#[test]
+fn raising_a_counter_needs_the_permissions_of_the_equivalent_writes() {
+    let server = Fixture::new("");
+    for line in [
+        "create -p /a/b",
+        "delete /a/b",
+        "set /a x",
+        "set /a x",
+        "export /a a.json",
+    ] {
+        server.ok(&args(line));
+    }
+    for (permissions, code) in [("cdrw", 0), ("cdr", 1), ("crw", 1), ("drw", 1)] {
+        server.ok(&args(&format!(
+            "create /{permissions} x world:anyone:{permissions}"
+        )));
+        server
+            .roo(&args(&format!("import a.json /{permissions} --merge")))
+            .assert_code(code);
+    }
+}
+
+#[test]
+fn quotas_come_along() {
+    let [source, target] = [(); 2].map(|()| Fixture::new(""));
+    for line in [
+        "create -p /a/b",
+        "setquota -N 17 /a/b",
+        "export /a a.json",
+        "import a.json /import",
+        "cp -r /a /cp",
+        "mv /a /mv",
+    ] {
+        source.ok(&args(line));
+    }
+    offline(
+        &source,
+        &format!("migrate copy --once {} {}", source.hosts, target.hosts),
+    )
+    .assert_code(0);
+    for copy in ["/import/b", "/cp/b", "/mv/b"] {
+        target.ok(&["listquota", copy]).assert_out("17");
+    }
+    for line in ["import a.json /cp/b/x --dry-run", "mv /mv /cp/b/x"] {
+        source
+            .ok(&args(line))
+            .assert_err("/cp/b/x/b won't get its quota");
+    }
+}
+
+#[test]
+fn a_restore_to_an_earlier_moment_skips_the_numbers_that_were_used_later() {
+    let server = Fixture::new("");
+    for line in [
+        "create /q",
+        "create -s /q/n-",
+        "create -s /q/n-",
+        "deleteall /q",
+    ] {
+        server.ok(&args(line));
+    }
+    let history = offline(&server, "log show /q --data-dir data --json").out;
+    let created: serde_json::Value = serde_json::from_str(history.lines().next().unwrap()).unwrap();
+    let line = format!(
+        "restore data /q --apply --at {}",
+        created["zxid"].as_str().unwrap()
+    );
+    server.ok(&args(&line)).assert_err("new zxids and times");
+    server.ok(&args("create -s /q/n-"));
+    server.ok(&args("ls /q")).assert_out("[n-0000000002]");
 }
 
 #[tokio::test]

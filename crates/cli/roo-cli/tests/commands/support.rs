@@ -145,10 +145,15 @@ impl Output {
         }
     }
 
-    /// Checks that the command failed with this exit code and a single line that contains `line`.
+    /// Checks that the command failed with this exit code and a single error that contains `line`.
     pub(crate) fn refused(&self, code: i32, line: &str) {
         self.assert_code(code).assert_err(line);
-        assert_eq!(self.err.trim_end().lines().count(), 1, "{self:?}");
+        let errors = self
+            .err
+            .trim_end()
+            .lines()
+            .filter(|it| !it.starts_with("Note: "));
+        assert_eq!(errors.count(), 1, "{self:?}");
     }
 }
 

@@ -200,12 +200,10 @@ impl ShowArguments {
             let read_error = || format!("cannot read {}", path.display());
             for line in BufReader::new(File::open(path).with_context(read_error)?).lines() {
                 let line = line.with_context(read_error)?;
-                let session = field(&line, "session").and_then(|id| wanted.remove(&id));
-                if let Some(session) = session {
-                    let user = field(&line, "user").unwrap_or_default();
-                    let ip = field(&line, "ip").filter(|ip| !user.contains(ip));
-                    let parts = [Some(user), ip].into_iter().flatten();
-                    clients.insert(session, parts.collect::<Vec<_>>().join(" from "));
+                if let Some((id, client)) = client_of(&line)
+                    && let Some(session) = wanted.remove(&id)
+                {
+                    clients.insert(session, client);
                 }
                 if wanted.is_empty() {
                     return Ok(clients);
@@ -216,13 +214,30 @@ impl ShowArguments {
     }
 }
 
+/// The session and its client in a line of an audit log. A line without an address is about something that
+/// the server did to a session, such as deleting its ephemeral nodes, and names the server's own user.
+fn client_of(line: &str) -> Option<(String, String)> {
+    let (session, user, ip) = (
+        field(line, "session")?,
+        field(line, "user").unwrap_or_default(),
+        field(line, "ip")?,
+    );
+    let client = if user.contains(&ip) {
+        user
+    } else {
+        format!("{user} from {ip}")
+    };
+    Some((session, client))
+}
+
 /// Extracts a field from a line of an audit log, which is either JSON or `key=value` pairs.
 fn field(line: &str, name: &str) -> Option<String> {
     if line.starts_with('{') {
         let line: Value = serde_json::from_str(line).ok()?;
         return line.get(name)?.as_str().map(str::to_owned);
     }
-    let mut fields = line.split(['\t', ' ']);
+    // Values can contain spaces. The session is the first field, after the time and the logger's name.
+    let mut fields = line[line.find("session=")?..].split('\t');
     let value = fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
     value.map(str::to_owned)
 }
@@ -345,9 +360,17 @@ mod tests {
                     ip=10.0.0.7\toperation=create";
         let json = r#"{"session":"0x1","user":"ann","ip":"10.0.0.7"}"#;
         for line in [text, json] {
-            assert_eq!(field(line, "session").unwrap(), "0x1");
-            assert_eq!(field(line, "ip").unwrap(), "10.0.0.7");
-            assert_eq!(field(line, "znode"), None);
+            assert_eq!(
+                client_of(line),
+                Some(("0x1".into(), "ann from 10.0.0.7".into()))
+            );
         }
+    }
+
+    #[test]
+    fn the_servers_own_user_is_no_client() {
+        let line = "INFO o.a.z.a.Slf4jAuditLogger: session=0x1\tuser=root\t\
+                    operation=ephemeralZNodeDeletionOnSessionCloseOrExpire\tznode=/a ip=10.0.0.7";
+        assert_eq!(client_of(line), None);
     }
 }

@@ -96,6 +96,9 @@ fn read_file(file: &LogFile, report: &mut Report<'_>, print_records: bool) -> Re
 fn read_records(file: &LogFile, report: &mut Report<'_>, print_records: bool) -> Result<()> {
     let path = &file.path;
     let mut reader = FileReader::open(report.disk.as_ref(), path, MAX_PAYLOAD)?;
+    if report.live_log.as_ref() == Some(path) {
+        reader.allow_unsynced_end();
+    }
     let mut records = 0_u64;
     while let Some(record) = reader.next_record()? {
         records += 1;
@@ -161,9 +164,11 @@ pub(super) fn text(
 fn check_sequence(dir: &Path, files: &[LogFile], report: &mut Report<'_>) -> Result<Option<Zxid>> {
     let first = files.first().map_or(0, |file| file.zxid.0);
     let disk = Arc::clone(&report.disk);
+    let synced = report.live_log.as_ref().map(|_| Zxid::ZERO);
     let reader_from = |zxid: Zxid| {
         let base = Zxid(zxid.0.saturating_sub(1));
         LogReader::after(Arc::clone(&disk), dir, base, MAX_PAYLOAD)
+            .map(|it| it.synced_up_to(synced))
     };
     let snapshots = list_snapshots(disk.as_ref(), dir)?;
     let newest = snapshots.iter().find(|file| !file.temporary);

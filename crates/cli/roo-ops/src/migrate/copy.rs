@@ -123,7 +123,7 @@ impl Task {
         } else {
             Some(ChangeFeed::start(&source, self.chroots.source.is_empty()).await?)
         };
-        let mut copier = Copier::new(source, target, self.chroots.clone());
+        let mut copier = Copier::new(source, target, self.chroots.clone()).await?;
         copier.require_distinct_trees().await?;
         // `--delete` only applies to the first round. After a reconnection, a node may be missing
         // from the source because the source has lost its data.

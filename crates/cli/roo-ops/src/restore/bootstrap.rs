@@ -143,8 +143,7 @@ fn restore(
     source: &BackupSource,
     when: &MomentArguments,
 ) -> Result<(String, Value)> {
-    let mut replay = source.read(when.moment())?;
-    replay.require_matching_digests()?;
+    let mut replay = source.read_for_restore(when.moment())?;
     let summary = (summary(&replay), summary_json(&replay));
     let staging = data_dir.join(STAGING_DIR);
     let error_context = || format!("cannot restore into {}", data_dir.display());

@@ -1,10 +1,9 @@
 //! Plans the changes that restore a subtree, by comparing the backup with the running ensemble (the
 //! live tree). This module does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use roo_backup::object::Digest;
-use roo_client::internals::next_sequence;
 use roo_client::subtree::{Change, ChangedParts, Difference, EntryRef, Source, diff};
 use roo_client::{Bytes, Stat};
 use roo_proto::path::{QUOTA, QUOTA_LIMITS, ZOOKEEPER, is_under, split};
@@ -12,10 +11,6 @@ use roo_shell::terminal;
 
 use crate::backup::nodes::{change_text, kind_text, node_text};
 use crate::files::text::{self, data_preview};
-
-/// The maximum total number of dummy children that are created and deleted to restore the counters
-/// for sequential node names.
-const SEQUENCE_STEPS_MAX: u32 = 1_000_000;
 
 /// What may be overwritten.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +38,7 @@ pub(super) struct Plan {
 /// Plans the restore of the subtree at `top`, including any of its ancestors that are missing.
 pub(super) fn compare(backup: &dyn Source, live: &dyn Source, top: &str, rules: Rules) -> Plan {
     let mut plan = Plan::default();
+    plan.raise_counters(backup, live, top);
     let mut ancestors: Vec<&str> = parents(top).collect();
     ancestors.reverse();
     for parent in ancestors {
@@ -79,7 +75,6 @@ pub(super) fn compare(backup: &dyn Source, live: &dyn Source, top: &str, rules: 
             (None, None) => {}
         }
     }
-    plan.plan_sequence_counters(backup, live, top);
     plan.plan_quotas(backup, live, top, rules);
     // Deletions go first, in reverse order so that children are deleted before their parents.
     let is_deletion = |(_, change): &mut (String, Change)| matches!(change, Change::Delete { .. });
@@ -121,13 +116,8 @@ impl Plan {
         self.changes.push((path.to_owned(), change));
     }
 
-    fn advance_sequence(&mut self, path: &str, count: u32) {
-        let child = roo_client::internals::COUNTER_CHILD.to_owned();
-        self.push_change(path, Change::AdvanceSequence { child, count });
-    }
-
     fn create(&mut self, path: &str, node: &EntryRef<'_>) {
-        let Some(create) = node.to_entry().into_create() else {
+        let Some(create) = node.to_entry().into_restore() else {
             self.skipped_ephemerals += 1;
             return;
         };
@@ -142,6 +132,8 @@ impl Plan {
         if parts.kind {
             let text = format!("keep    {name}  {} in the ensemble", kind_text(live));
             self.notes.push(text);
+        }
+        if live.is_ephemeral() || node.is_ephemeral() {
             return;
         }
         // Setting data can't restore the difference between null and empty data.
@@ -166,8 +158,7 @@ impl Plan {
         self.lines.push(format!("change  {name} {text}"));
         if data {
             let data = Bytes::copy_from_slice(node.data.unwrap_or_default());
-            let version = live.stat.version.into();
-            self.push_change(path, Change::Set { data, version });
+            self.push_change(path, Change::overwrite(data, &node.stat, &live.stat));
         }
         if parts.acl {
             let (acl, version) = (node.acl.to_vec(), live.stat.aversion.into());
@@ -195,64 +186,25 @@ impl Plan {
         self.push_change(path, Change::Delete { version });
     }
 
-    /// Restores the counters for sequential children, so that their names aren't used again.
-    fn plan_sequence_counters(&mut self, backup: &dyn Source, live: &dyn Source, top: &str) {
-        let mut planned_children: BTreeMap<String, i64> = BTreeMap::new();
-        for (path, change) in &self.changes {
-            if let (Change::Create { .. }, Some((parent, _))) = (change, split(path)) {
-                *planned_children.entry(parent.to_owned()).or_default() += 1;
-            }
-        }
-        let mut deficits = BTreeMap::new();
+    /// Raises the counters of the nodes that exist, for example because an application has created them
+    /// again. Otherwise, it would get numbers that it has already used.
+    fn raise_counters(&mut self, backup: &dyn Source, live: &dyn Source, top: &str) {
         for path in backup.paths(top) {
-            let Some(node) = backup.entry(&path).filter(|node| !node.is_ephemeral()) else {
+            let (Some(node), Some(current)) = (backup.entry(&path), live.entry(&path)) else {
                 continue;
             };
-            let current = live.entry(&path);
-            if current.is_some_and(|current| current.is_ephemeral()) || is_under(&path, ZOOKEEPER) {
+            if node.is_ephemeral() || current.is_ephemeral() || is_under(&path, ZOOKEEPER) {
                 continue;
             }
-            let current = current.map_or(0, |node| next_sequence(&node.stat));
-            let planned = planned_children
-                .get(path.as_ref())
-                .copied()
-                .unwrap_or_default();
-            let count = next_sequence(&node.stat) - current - planned;
-            if count > 0 && !is_below_ephemeral(live, &path) {
-                deficits.insert(path.into_owned(), u32::try_from(count).unwrap_or(u32::MAX));
+            for change in Change::catch_up(node, current.data, &current.stat) {
+                let what = match change {
+                    Change::RaiseSequence { .. } => "sequence counter",
+                    _ => "version",
+                };
+                self.lines
+                    .push(format!("raise   {}  its {what}", text::path(&path)));
+                self.push_change(&path, change);
             }
-        }
-        let mut budget = SEQUENCE_STEPS_MAX;
-        deficits.retain(|path, count| {
-            let fits = *count <= budget;
-            if fits {
-                budget -= *count;
-            } else {
-                self.notes.push(format!(
-                    "note    {}  its counter for sequential children stays {count} behind, so names \
-                     may be used again",
-                    text::path(path)
-                ));
-            }
-            fits
-        });
-        for (path, change) in std::mem::take(&mut self.changes) {
-            // Restore the counter right after the node itself, before its children.
-            let count = match change {
-                Change::Create { .. } => deficits.remove(&path),
-                _ => None,
-            };
-            self.push_change(&path, change);
-            if let Some(count) = count {
-                self.advance_sequence(&path, count);
-            }
-        }
-        for (path, count) in deficits {
-            self.lines.push(format!(
-                "count   {}  {count} behind the backup, for names of sequential children",
-                text::path(&path)
-            ));
-            self.advance_sequence(&path, count);
         }
     }
 

@@ -3,6 +3,7 @@
 //! comparison; then the subtree is compared again, and the restore continues with a new plan.
 
 use clap::Args;
+use roo_client::internals::RestoreSupport;
 use roo_client::subtree::{self, Atomicity, Change, Source};
 use roo_client::{Client, Error, ErrorKind};
 use roo_proto::path::{QUOTA, ZOOKEEPER, is_under};
@@ -87,6 +88,7 @@ async fn plan_and_apply(
     } else {
         print_plan(&plan, arguments.dry_run)?;
     }
+    terminal::print_warnings(&RestoreSupport::probe(client).await?.warnings(&plan.changes));
     match &arguments.apply {
         None if out.is_json() => terminal::print_json(&object),
         None => print_dry_run(&plan),
@@ -108,12 +110,12 @@ async fn plan_and_apply(
 fn plan_json(top: &str, plan: &Plan) -> Value {
     let nodes = plan.changes.iter().map(|(path, change)| {
         let action = match change {
-            Change::Create { .. } => "create",
-            Change::Set { .. } | Change::AdvanceVersion { .. } => "set",
+            Change::Create { .. } | Change::Restore(_) => "create",
+            Change::Set { .. } | Change::RaiseVersion { .. } => "set",
             Change::SetAcl { .. } => "set_acl",
             Change::Delete { .. } => "delete",
             Change::Check { .. } => "check",
-            Change::AdvanceSequence { .. } => "advance_sequence",
+            Change::RaiseSequence { .. } => "raise_sequence",
         };
         (action, path)
     });
@@ -233,10 +235,7 @@ async fn apply(
 /// Makes the changes in order, and adds their number to `applied`. On failure, returns the path of
 /// the failed change and the error.
 async fn execute(client: &Client, plan: &Plan, applied: &mut usize) -> Result<(), (String, Error)> {
-    let mut rest = plan.changes.iter();
-    let is_counted =
-        |(_, change): &&(String, Change)| !matches!(change, Change::AdvanceSequence { .. });
-    let count = |count| *applied += rest.by_ref().take(count).filter(is_counted).count();
+    let count = |count| *applied += count;
     let written = subtree::write(client, &plan.changes, Atomicity::split(OPS_MAX), count).await;
     written.map_err(|partial| (partial.path, partial.error))?;
     for (path, limits) in &plan.quotas {

@@ -51,9 +51,8 @@ pub enum Extra {
     Edit(edit::EditArguments),
     /// Copy a node, or with -r a subtree, in one transaction.
     ///
-    /// Keeps data and ACLs. Fails without copying anything if the target exists or the subtree does
-    /// not fit into one transaction (1 MiB). Servers do not reveal whether a node is a container or
-    /// has a TTL, so the copies are persistent nodes.
+    /// The copies keep everything except zxids and times. Fails without copying anything if the target
+    /// exists or the subtree does not fit into one transaction (1 MiB).
     #[command(after_help = "Examples:
   roo cp /app/config /app/config.old
   roo cp -r /app /app-backup")]
@@ -62,8 +61,8 @@ pub enum Extra {
     ///
     /// The new nodes appear and the old ones disappear at the same moment. Fails without moving
     /// anything if a node changes meanwhile, if the subtree does not fit into one transaction
-    /// (1 MiB), or if it has ephemeral nodes, which belong to their sessions. Containers and nodes
-    /// with a TTL become persistent nodes.
+    /// (1 MiB), or if it has ephemeral nodes, which belong to their sessions. The nodes keep
+    /// everything except their zxids and times.
     #[command(after_help = "Examples:
   roo mv /app/config.new /app/config.next")]
     Mv(copy::MvArguments),
@@ -72,7 +71,7 @@ pub enum Extra {
     /// Data is stored exactly, as text if it is UTF-8 and as base64 otherwise, together with the
     /// ACLs. A file has one line per node; in a directory, each node is a folder with a node.json.
     /// The target appears only when it is complete. An export is not a snapshot of one moment: a
-    /// warning says how many nodes changed meanwhile. Servers do not reveal which nodes are
+    /// warning says how many nodes changed meanwhile. Apache ZooKeeper doesn't reveal which nodes are
     /// containers or have a TTL; to import them as such, edit their `kind` in the file.
     #[command(after_help = "Examples:
   roo export /app app.json
@@ -83,7 +82,8 @@ pub enum Extra {
     ///
     /// Checks everything before the first change. Up to 1 MiB is imported in one transaction, so
     /// completely or not at all. Larger imports take several; if one fails, the message says how many
-    /// changes were made (exit code 5). Ephemeral nodes are skipped.
+    /// changes were made (exit code 5). Ephemeral nodes are skipped. The others keep everything except
+    /// their zxids and times.
     #[command(after_help = "Examples:
   roo import app.json /app --dry-run
   roo import app.json /copy/of/app

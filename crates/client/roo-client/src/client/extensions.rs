@@ -14,7 +14,7 @@ use super::{CallInfo, Client};
 use crate::error::{ErrorKind, Result};
 use crate::multi::{MultiRead, ReadResult};
 use crate::session::OnLoss;
-use crate::types::{CreateOptions, Node};
+use crate::types::{CreateOptions, Node, NodeKind};
 
 /// How many children to read per request if the server can't list them with their data.
 const READ_BATCH_SIZE: usize = 200;
@@ -99,6 +99,19 @@ impl Client {
             stat,
         });
         Ok(list.names.into_iter().zip(nodes).collect())
+    }
+
+    /// Returns a node's kind; `None` if the server doesn't reveal it.
+    pub(crate) async fn node_kind(&self, path: &str) -> Result<Option<NodeKind>> {
+        let (call_info, server_path) = self.prepare_call("get", path)?;
+        let request = Request::GetOwner { path: server_path };
+        let reply = match self.call(call_info, OnLoss::Repeat, &request).await {
+            Err(error) if *error.kind() == ErrorKind::Unimplemented => return Ok(None),
+            reply => reply?,
+        };
+        let owner = Reader::new(&reply.body).i64();
+        let owner = owner.map_err(|error| self.decode_error(call_info, error))?;
+        Ok(Some(NodeKind::of_owner(owner)))
     }
 
     /// The fallback for servers without the extensions: lists the children, then reads them in

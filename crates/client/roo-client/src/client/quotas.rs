@@ -238,7 +238,9 @@ fn fields(quota: &mut Quota) -> [(&'static str, &mut Option<i64>); 8] {
     ]
 }
 
-fn format_quota(mut quota: Quota) -> String {
+/// The data of a quota node.
+#[must_use]
+pub fn format_quota(mut quota: Quota) -> String {
     let limits = fields(&mut quota).into_iter();
     let values = limits
         .filter_map(|(key, limit)| Some((key.into(), (*limit)?)))
@@ -247,7 +249,8 @@ fn format_quota(mut quota: Quota) -> String {
 }
 
 /// Parses the data of a quota node. Values that can't be parsed count as no limit.
-fn parse_quota(text: &[u8]) -> Quota {
+#[must_use]
+pub fn parse_quota(text: &[u8]) -> Quota {
     let (track, mut quota) = (StatsTrack::parse_lossy(text), Quota::default());
     for (key, limit) in fields(&mut quota) {
         *limit = Some(track.value(key)).filter(|limit| *limit >= 0);

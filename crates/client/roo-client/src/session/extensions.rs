@@ -27,6 +27,8 @@ pub(super) enum Group {
     RooKeeper,
     /// The change feed, which RooKeeper can turn off.
     Feed,
+    /// The operations that restore nodes, which need a RooKeeper leader.
+    Restore,
 }
 
 /// Whether the server of the current connection has the operations of each group.
@@ -35,6 +37,7 @@ pub(super) struct Extensions {
     keeper: Support,
     rookeeper: Support,
     feed: Support,
+    restore: Support,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +55,7 @@ impl Extensions {
             Group::Keeper => &mut self.keeper,
             Group::RooKeeper => &mut self.rookeeper,
             Group::Feed => &mut self.feed,
+            Group::Restore => &mut self.restore,
         }
     }
 }
@@ -72,7 +76,8 @@ fn group_of(call: &Call) -> Option<Group> {
     match header.op {
         op_code::CHILDREN_PAGE => Some(Group::RooKeeper),
         op_code::FEED => Some(Group::Feed),
-        // The only extension that this client puts into a multi is a check at its start.
+        op_code::KEEPER_MULTI | op_code::GET_OWNER => Some(Group::Restore),
+        // The only extension that this client puts into an ordinary multi is a check at its start.
         op_code::MULTI if body.starts_with(&op_code::CHECK_STAT.to_be_bytes()) => {
             Some(Group::Keeper)
         }
@@ -114,6 +119,7 @@ impl Session {
             Group::Keeper => "/keeper/feature_flags",
             Group::RooKeeper => pages::ANNOUNCEMENT,
             Group::Feed => feed::ANNOUNCEMENT,
+            Group::Restore => roo_proto::restore::ANNOUNCEMENT,
         };
         let xid = self.allocate_xid();
         let request = Request::GetData {

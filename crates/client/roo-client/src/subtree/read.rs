@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
 
 use futures_core::Stream;
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 use futures_util::stream::{self, FuturesOrdered, StreamExt as _, TryStreamExt as _};
 use roo_proto::path;
 use roo_proto::stat::Stat;
@@ -98,15 +98,17 @@ pub fn entries<'a>(
 /// # Errors
 /// `NoAuth` without permission to read it.
 pub async fn read_entry(client: &Client, path: &str) -> Result<Option<Entry>> {
-    let (node, acl) = join(client.get(path), client.acl(path)).await;
-    let Some((node, (acl, _))) = none_if_missing(node.and_then(|node| Ok((node, acl?))))? else {
+    let (node, acl, kind) = join3(client.get(path), client.acl(path), client.node_kind(path)).await;
+    let Some((node, (acl, _), kind)) =
+        none_if_missing(node.and_then(|node| Ok((node, acl?, kind?))))?
+    else {
         return Ok(None);
     };
     let owner = node.stat.ephemeral_owner;
     Ok(Some(Entry {
         data: (!node.no_data).then_some(node.data),
         acl,
-        kind: (owner != 0).then(|| NodeKind::of_owner(owner)),
+        kind: (owner != 0).then(|| NodeKind::of_owner(owner)).or(kind),
         stat: node.stat,
     }))
 }

@@ -127,9 +127,11 @@ pub fn multi(body: &[u8]) -> Result<Vec<MultiResult<'_>>> {
                 MultiResult::Deleted
             }
             op_code::SET_DATA => MultiResult::Set(Stat::decode(&mut r)?),
-            op_code::CHECK | op_code::CHECK_NOT_EXISTS | op_code::CHECK_STAT => {
-                MultiResult::Checked
-            }
+            op_code::CHECK
+            | op_code::CHECK_NOT_EXISTS
+            | op_code::CHECK_STAT
+            | op_code::RAISE_VERSION
+            | op_code::RAISE_SEQUENCE => MultiResult::Checked,
             op_code::GET_DATA => MultiResult::Data {
                 data: r.buffer()?,
                 stat: Stat::decode(&mut r)?,

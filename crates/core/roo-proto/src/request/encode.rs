@@ -7,6 +7,10 @@ use super::{Create, MultiOp, MultiReadOp, Request, RequestAcl, SetWatches};
 use crate::jute::{put_bool, put_buffer, put_count, put_i32, put_i64, put_optional_string};
 use crate::{frame, op_code};
 
+const fn is_restore_op(op: &MultiOp<'_>) -> bool {
+    matches!(op, MultiOp::Keeper(op) if !op_code::is_keeper_extension(op.code()))
+}
+
 impl Request<'_> {
     /// The operation's number, one of [`crate::op_code`].
     #[must_use]
@@ -17,6 +21,7 @@ impl Request<'_> {
             Self::DeleteContainer { .. } => op_code::DELETE_CONTAINER,
             Self::SetData { .. } => op_code::SET_DATA,
             Self::SetAcl { .. } => op_code::SET_ACL,
+            Self::Multi(ops) if ops.iter().any(is_restore_op) => op_code::KEEPER_MULTI,
             Self::Multi(_) => op_code::MULTI,
             Self::Reconfig(_) => op_code::RECONFIG,
             Self::CloseSession => op_code::CLOSE_SESSION,
@@ -50,6 +55,7 @@ impl Request<'_> {
             Self::ListRecursive { .. } => op_code::LIST_RECURSIVE,
             Self::KeeperMultiRead(_) => op_code::MULTI_READ,
             Self::ChildrenPage(_) => op_code::CHILDREN_PAGE,
+            Self::GetOwner { .. } => op_code::GET_OWNER,
         }
     }
 
@@ -120,6 +126,7 @@ impl Request<'_> {
             Self::Keeper(op) => op.encode(out),
             Self::FilteredList(list) => list.encode(out),
             Self::ChildrenPage(page) => page.encode(out),
+            Self::GetOwner { path } => put_str(out, path),
             Self::ListRecursive { path, limit } => {
                 put_str(out, path);
                 put_i32(out, *limit as i32);

@@ -49,6 +49,12 @@ impl Preparer<'_> {
                 Vec::new()
             }
             KeeperOp::TryRemove { path, version } => self.try_remove(path, *version)?,
+            KeeperOp::RaiseVersion {
+                path,
+                version,
+                data,
+            } => [self.raise_version(path, *data, *version)?].into(),
+            KeeperOp::RaiseSequence { path, next } => self.raise_sequence(path, *next)?,
         };
         let mark = Mark {
             op: op.code(),

@@ -89,14 +89,19 @@ impl Console {
             .get("path")
             .filter(|it| roo_proto::path::is_valid(it))
             .ok_or_else(|| invalid("path"))?;
-        let confirmed = arguments.get("zxid").map(|it| {
+        let zxid = arguments.get("zxid").map(|it| {
             hexadecimal::parse(it)
                 .map(Zxid)
                 .ok_or_else(|| invalid("zxid"))
         });
         Ok(json(
             &self
-                .undo_deletion(user, path, confirmed.transpose()?)
+                .undo_deletion(
+                    user,
+                    path,
+                    zxid.transpose()?,
+                    arguments.contains_key("apply"),
+                )
                 .await?,
         ))
     }

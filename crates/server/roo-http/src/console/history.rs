@@ -387,9 +387,10 @@ impl Console {
         logs.reverse();
         let mut budget = MAX_SCANNED_LOG_BYTES;
         let fits_budget = |log: &LogFile| {
-            let rest = budget.checked_sub(log.len);
-            budget = rest.unwrap_or(0);
-            rest.is_some()
+            // The log that exhausts the budget is included, because it may be the only one.
+            let is_left = budget > 0;
+            budget = budget.saturating_sub(log.len);
+            is_left
         };
         logs.into_iter().take_while(fits_budget).collect()
     }

@@ -1,38 +1,42 @@
 //! Lets the console and `roo undo` restore a deleted node from the transaction logs, together with the descendants
 //! that were removed by the same recursive delete.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
 use roo_client::NodeKind;
+use roo_client::internals::{RestoreSupport, next_sequence, set_next_sequence};
 use roo_client::subtree::{self, Atomicity, Change, Entry};
-use roo_history::changes::Operation;
-use roo_history::deletion::{DeletedNode, RecursiveDelete};
+use roo_history::deletion::{DeletedNode, Deletion, DeletionFinder};
 use roo_history::error::HistoryError;
-use roo_history::history::History;
+use roo_history::history::{END, History};
 use roo_history::replay::Replay;
 use roo_proto::acl::{Acl, PERM_READ};
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::path::is_under;
-use roo_proto::txn::TxnHeader;
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
 use roo_state::rules::Rules;
 use roo_state::tree::{NodeKind as StoredKind, kind_of};
-use roo_status::responses::Undo;
+use roo_status::responses::{DeletionSummary, Undo};
 use roo_store::error::StoreError;
 use serde::Serialize;
 
 use super::changes::acl_or_open;
-use super::history::ChangeKind;
 use super::tree::{self, parent};
 use super::visibility::{ProtectedDeletions, may_discover};
 use super::{Console, ConsoleError};
 
 /// The maximum bytes of data and ACLs in one restore.
 const MAX_RESTORED_BYTES: usize = 64 * 1024 * 1024;
+
+/// How many deletions, paths and sessions a response lists.
+const MAX_LISTED: usize = 20;
+
+/// How often a restore begins again, because an application creates the same nodes.
+const MAX_CONFLICTS: usize = 100;
 
 /// Nodes by their paths, each after its parent.
 type Nodes = Vec<(String, Entry)>;
@@ -43,17 +47,17 @@ pub(crate) struct Undeleted {
     pub restored: usize,
     /// Nodes that were ephemeral, or that the user couldn't read.
     pub skipped: usize,
-    /// See [`RecursiveDelete::earlier_deletions`].
+    /// See [`Deletion::earlier`].
     pub earlier: usize,
 }
 
 /// What undoing a recursive delete would restore.
 struct Plan {
+    deletion: Deletion,
     nodes: Nodes,
-    skipped: usize,
-    earlier: usize,
-    /// The last transaction of the delete.
-    last: TxnHeader,
+    ephemerals: Nodes,
+    /// The number of nodes that the user couldn't read.
+    unreadable: usize,
 }
 
 impl Console {
@@ -73,75 +77,137 @@ impl Console {
         }
         let plan = self.plan_undelete(principal, root, zxid).await?;
         Ok(Undeleted {
-            skipped: plan.skipped,
-            earlier: plan.earlier,
-            restored: self.restore(principal, plan.nodes).await?,
+            skipped: plan.unreadable + plan.ephemerals.len(),
+            earlier: plan.deletion.earlier,
+            restored: self.restore(principal, &plan.nodes).await?,
         })
     }
 
-    /// Describes the latest recursive delete that has hit `path`. With the `confirmed` zxid from such a
-    /// description, restores the nodes that are still missing.
+    /// Describes the deletion that ended with `zxid`, and with `is_confirmed`, restores its nodes. Without
+    /// a zxid, looks for the deletions that have hit `path`, and only lists them if there are several.
     pub(super) async fn undo_deletion(
         &self,
         principal: &Principal,
         path: &str,
-        confirmed: Option<Zxid>,
+        zxid: Option<Zxid>,
+        is_confirmed: bool,
     ) -> Result<Undo, ConsoleError> {
-        const LISTED_PATHS: usize = 20;
-        let exists = |path: &str| self.shared.state.read().tree.find(path).is_some();
         let mut ancestors = path.match_indices('/').skip(1).map(|(at, _)| &path[..at]);
-        let root = ancestors.find(|it| !exists(it)).unwrap_or(path);
+        let client = self.session(principal).await?;
+        client.sync("/").await?;
+        let root = ancestors.find(|it| !self.has_node(it)).unwrap_or(path);
         self.existence_and_owner(principal, root)?;
-        let zxid = confirmed.or_else(|| self.latest_deletion(root)).ok_or_else(|| ConsoleError::Invalid(format!("this server's latest logs have no deletion at or below {root:.200}; `roo restore` can read older logs and backups")))?;
-        let mut plan = self.plan_undelete(principal, root, zxid).await?;
-        let (total, session) = (plan.nodes.len(), plan.last.client_id);
-        plan.nodes.retain(|(path, _)| !exists(path));
-        let client = self
-            .look_up_sessions(vec![session])
-            .await
-            .remove(&session)
-            .unwrap_or_default();
-        let mut undo = Undo {
-            path: root.to_owned(),
-            zxid: zxid.to_string(),
-            deleted_at: plan.last.time,
-            session: SessionId(session).to_string(),
-            address: client.address,
-            user: client.user,
-            nodes: plan.nodes.len(),
-            first_paths: plan
-                .nodes
-                .iter()
-                .take(LISTED_PATHS)
-                .map(|(path, _)| format!("{path:.1000}"))
-                .collect(),
-            existing: total - plan.nodes.len(),
-            skipped: plan.skipped,
-            earlier: plan.earlier,
-            is_restored: confirmed.is_some(),
+        let zxid = match zxid {
+            Some(zxid) => zxid,
+            None => match &self.find_deletions(root, END).candidates()[..] {
+                [] => return Err(no_deletion(root, "")),
+                [only] => only.last.zxid,
+                several => return Ok(self.list_deletions(root, several).await),
+            },
         };
-        if undo.is_restored {
-            undo.nodes = self.restore(principal, plan.nodes).await?;
+        let plan = self.plan_undelete(principal, root, zxid).await?;
+        let changes = self.remaining_changes(&plan.nodes);
+        let missing = || {
+            changes
+                .iter()
+                .filter(|(_, it)| matches!(it, Change::Restore(_)))
+        };
+        let nodes = missing().count();
+        let first_paths = missing()
+            .take(MAX_LISTED)
+            .map(|(path, _)| format!("{path:.1000}"))
+            .collect();
+        let mut undo = Undo {
+            nodes,
+            first_paths,
+            existing: plan.nodes.len() - nodes,
+            raised: changes.chunk_by(|a, b| a.0 == b.0).count() - nodes,
+            displaced_paths: self.displaced_paths(&plan.nodes),
+            is_path_missing: path != root && !plan.nodes.iter().any(|it| it.0 == path),
+            unreadable: plan.unreadable,
+            affected_sessions: self.affected_sessions(&plan.ephemerals),
+            warnings: RestoreSupport::probe(&client).await?.warnings(&changes),
+            earlier: plan.deletion.earlier,
+            is_restored: is_confirmed,
+            ..self.list_deletions(root, &[plan.deletion]).await
+        };
+        undo.warnings
+            .extend(self.warn_of_older_logs(&plan.deletion));
+        if is_confirmed {
+            drop(changes);
+            undo.nodes = self.restore(principal, &plan.nodes).await?;
         }
         Ok(undo)
     }
 
-    /// The last deletion at or below `root`. A recursive delete may have stopped before it reached `root`.
-    fn latest_deletion(&self, root: &str) -> Option<Zxid> {
-        let mut latest = None;
-        for log in self.latest_logs() {
-            self.scan_log(&log, &mut |header, write| {
-                let is_root =
-                    write.path == root && ChangeKind::from(write.operation) == ChangeKind::Deleted;
-                if is_root || (write.operation == Operation::Delete && is_under(write.path, root)) {
-                    latest = latest.max(Some(header.zxid));
-                }
-            });
-            if latest.is_some() {
-                break;
+    fn warn_of_older_logs(&self, deletion: &Deletion) -> Option<String> {
+        let oldest = self
+            .latest_logs()
+            .pop()
+            .filter(|it| ![Zxid(1), Zxid::new(1, 1)].contains(&it.zxid))?;
+        let start_ms = self.scan_log(&oldest, &mut |_, _| {})?;
+        deletion.may_need_logs_before(start_ms).then(|| {
+            format!("The logs were only searched from {} on. Nodes that were deleted earlier need `roo restore`.", oldest.zxid)
+        })
+    }
+
+    /// A recreated queue numbers its items from 0 again, so a new item can have the name of an old one.
+    fn displaced_paths(&self, nodes: &Nodes) -> Vec<String> {
+        let displaced = nodes.iter().filter(|(path, node)| {
+            let tree = &self.shared.state.read().tree;
+            roo_proto::path::looks_sequential(path)
+                && tree
+                    .find(path)
+                    .is_some_and(|id| tree.data(id) != node.data.as_deref())
+        });
+        displaced
+            .take(MAX_LISTED)
+            .map(|(path, _)| format!("{path:.1000}"))
+            .collect()
+    }
+
+    fn has_node(&self, path: &str) -> bool {
+        self.shared.state.read().tree.find(path).is_some()
+    }
+
+    /// Summarises the first of `deletions`, which are ordered by importance.
+    async fn list_deletions(&self, root: &str, deletions: &[Deletion]) -> Undo {
+        let mut listed = deletions[..deletions.len().min(MAX_LISTED)].to_vec();
+        listed.sort_by_key(|it| it.last.zxid);
+        let sessions = listed.iter().map(|it| it.last.client_id).collect();
+        let clients = self.look_up_sessions(sessions).await;
+        let summary = |it: &Deletion| {
+            let client = clients.get(&it.last.client_id);
+            DeletionSummary {
+                zxid: it.last.zxid.to_string(),
+                deleted_at: it.last.time,
+                session: SessionId(it.last.client_id).to_string(),
+                address: client.and_then(|it| it.address.clone()),
+                user: client.and_then(|it| it.user.clone()),
+                nodes: it.nodes,
+                is_complete: it.is_complete,
             }
+        };
+        Undo {
+            path: root.to_owned(),
+            deletions: listed.iter().map(summary).collect(),
+            has_more: deletions.len() > MAX_LISTED,
+            ..Undo::default()
         }
-        latest
+    }
+
+    /// The open sessions that haven't created their deleted `ephemerals` again.
+    fn affected_sessions(&self, ephemerals: &Nodes) -> Vec<String> {
+        let missing = ephemerals.iter().filter(|(path, _)| !self.has_node(path));
+        let mut owners: BTreeSet<_> = missing
+            .map(|(_, it)| SessionId(it.stat.ephemeral_owner))
+            .collect();
+        owners.retain(|it| self.shared.state.read().sessions().contains_key(it));
+        owners
+            .iter()
+            .take(MAX_LISTED)
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Reads the nodes at and below `root` that the recursive delete ending with `zxid` has removed.
@@ -156,17 +222,31 @@ impl Console {
         if protected.any_since(zxid) || zxid < protected.last_switch {
             return Err(ConsoleError::NoPermission);
         }
-        let deletion = self.find_deletion(root, zxid).ok_or(ConsoleError::NoNode)?;
+        let deletion = self
+            .find_deletions(root, zxid)
+            .latest()
+            .filter(|it| it.last.zxid == zxid);
+        let deletion =
+            deletion.ok_or_else(|| no_deletion(root, &format!(" with the zxid {zxid}")))?;
+        let end = self.shared.state.read().last_zxid();
         let _guard = self.replay_lock.lock().await;
         let mut replay = self.replay_to(deletion.zxid_before())?;
         let rules = load_settings(&self.config).rules;
-        let (mut deleted, mut bytes) = (BTreeMap::new(), 0);
-        let read = deletion.nodes(&self.local_history(), &mut replay, &mut |node| {
-            bytes += entry_size(node);
-            if bytes <= MAX_RESTORED_BYTES {
-                deleted.insert(node.path.to_owned(), restorable_entry(node, &rules));
-            }
-        });
+        let (mut deleted, mut bytes) = (BTreeMap::<String, Entry>::new(), 0);
+        let read = deletion.nodes(
+            (root, end),
+            &self.local_history(),
+            &mut replay,
+            &mut |node| {
+                if let Some(Entry { stat, .. }) = deleted.get_mut(node.path) {
+                    set_next_sequence(stat, next_sequence(stat).max(next_sequence(&node.stat)));
+                } else {
+                    bytes += entry_size(node);
+                    deleted.insert(node.path.to_owned(), entry_of(node, &rules));
+                }
+                bytes <= MAX_RESTORED_BYTES
+            },
+        );
         drop(replay);
         read.map_err(|error| unreadable_logs(&error))?;
         if bytes > MAX_RESTORED_BYTES {
@@ -174,7 +254,10 @@ impl Console {
                 "This is too much data: restore a smaller part of the tree, or use roo restore.";
             return Err(ConsoleError::Invalid(text.into()));
         }
-        if deleted.values().all(Option::is_none) {
+        let (ephemerals, deleted): (Nodes, Nodes) = deleted
+            .into_iter()
+            .partition(|(_, it)| it.view().is_ephemeral());
+        if deleted.is_empty() {
             let text = "An ephemeral node can't be restored: it belongs to its session. For an earlier delete, name one of its nodes.";
             return Err(ConsoleError::Invalid(text.into()));
         }
@@ -184,20 +267,15 @@ impl Console {
             return Err(ConsoleError::NoPermission);
         }
         Ok(Plan {
-            skipped: total - nodes.len(),
+            deletion,
+            unreadable: total - nodes.len(),
             nodes,
-            earlier: deletion.earlier_deletions(),
-            last: deletion.last(),
+            ephemerals,
         })
     }
 
     /// The deleted nodes that the user could read, together with their ancestors.
-    fn readable_nodes(
-        &self,
-        principal: &Principal,
-        root: &str,
-        deleted: BTreeMap<String, Option<Entry>>,
-    ) -> Nodes {
+    fn readable_nodes(&self, principal: &Principal, root: &str, deleted: Nodes) -> Nodes {
         let (mut nodes, mut readable) = (Vec::new(), HashMap::new());
         // In sorted order, parents come before their children.
         for (path, entry) in deleted {
@@ -207,7 +285,7 @@ impl Console {
                     || (tree::find(&state, principal, parent(&path)).is_ok()
                         && may_discover(&state, principal, root, parent(&path)))
             });
-            let entry = entry.filter(|it| {
+            let entry = Some(entry).filter(|it| {
                 is_parent_readable
                     && (self.config.skip_acl || permits(&it.acl, PERM_READ, &principal.ids))
             });
@@ -217,23 +295,17 @@ impl Console {
         nodes
     }
 
-    /// Reconstructs the recursive delete that ended with the transaction `zxid`. `None` unless the
-    /// recent logs show that this transaction deleted a node at or below `root`.
-    fn find_deletion<'p>(&self, root: &'p str, zxid: Zxid) -> Option<RecursiveDelete<'p>> {
-        let mut logs = self.latest_logs();
-        logs.retain(|log| log.zxid <= zxid);
-        let mut root_deletion = None;
-        self.scan_log(logs.first()?, &mut |header, write| {
-            let kind = ChangeKind::from(write.operation);
-            if (header.zxid, kind) == (zxid, ChangeKind::Deleted) && is_under(write.path, root) {
-                root_deletion = Some(*header);
-            }
-        });
-        let mut deletion = RecursiveDelete::ending_with(root_deletion?, root);
-        for log in logs.iter().rev() {
-            self.scan_log(log, &mut |header, write| deletion.observe(header, &write));
+    /// Reads the latest logs up to `end`.
+    fn find_deletions<'p>(&self, root: &'p str, end: Zxid) -> DeletionFinder<'p> {
+        let mut finder = DeletionFinder::new(root);
+        for log in self.latest_logs().iter().rev().filter(|it| it.zxid <= end) {
+            self.scan_log(log, &mut |header, write| {
+                if header.zxid <= end {
+                    finder.observe(header, &write);
+                }
+            });
         }
-        Some(deletion)
+        finder
     }
 
     /// This server's snapshots and logs.
@@ -259,60 +331,49 @@ impl Console {
         })
     }
 
-    /// Recreates those of `nodes` that don't exist, and returns how many were created.
-    async fn restore(&self, principal: &Principal, nodes: Nodes) -> Result<usize, ConsoleError> {
-        let client = self.session(principal).await?;
-        let creations = nodes.into_iter().filter_map(|(path, mut entry)| {
-            let is_missing = self.shared.state.read().tree.find(&path).is_none();
-            entry.acl = acl_or_open(entry.acl);
-            Some((path, entry.into_create().filter(|_| is_missing)?))
-        });
-        let creations: Vec<_> = creations.collect();
-        let written =
-            subtree::write(&client, &creations, Atomicity::split(usize::MAX), |_| {}).await;
-        let total = creations.len();
-        match written {
-            Ok(()) => {
-                let advances = self.plan_sequences(&creations);
-                let written =
-                    subtree::write(&client, &advances, Atomicity::split(usize::MAX), |_| {}).await;
-                written.map(|()| total).map_err(|it| ConsoleError::Failed(format!("The nodes were restored, but new sequential nodes may collide with them: {}.", it.error.reason())))
-            }
-            Err(partial) if partial.done == 0 => Err(partial.error.into()),
-            Err(partial) => Err(ConsoleError::Failed(format!(
-                "Only {} of {total} nodes were restored: {}.",
-                partial.done,
-                partial.error.reason()
-            ))),
+    /// Creates those of `nodes` that don't exist. The others keep their data, but not lower counters.
+    fn remaining_changes(&self, nodes: &Nodes) -> Vec<(String, Change)> {
+        let mut changes = Vec::new();
+        for (path, node) in nodes {
+            let state = self.shared.state.read();
+            let Some(id) = state.tree.find(path) else {
+                changes.push((path.clone(), Change::Restore(node.clone())));
+                continue;
+            };
+            let raises = Change::catch_up(node.view(), state.tree.data(id), &state.tree.stat(id));
+            changes.extend(raises.map(|it| (path.clone(), it)));
         }
+        changes
     }
 
-    /// Raises the counters of parents, so that new sequential nodes come after the restored ones.
-    fn plan_sequences(&self, restored: &[(String, Change)]) -> Vec<(String, Change)> {
-        const DIGITS: usize = 10;
-        // Each step is a create and a delete. Larger numbers are mostly timestamps.
-        let mut steps_left: u32 = 1_000_000;
-        let mut highest = BTreeMap::new();
-        for (path, _) in restored {
-            let digits = path.get(path.len().saturating_sub(DIGITS)..);
-            if let Some(number) = digits
-                .and_then(|it| it.parse::<u32>().ok())
-                .filter(|it| *it < steps_left)
-            {
-                let entry = highest.entry(parent(path)).or_default();
-                *entry = number.max(*entry);
+    /// Makes the [remaining changes](Self::remaining_changes), and returns the number of created nodes.
+    async fn restore(&self, principal: &Principal, nodes: &Nodes) -> Result<usize, ConsoleError> {
+        let client = self.session(principal).await?;
+        let (mut created, mut conflicts) = (0, 0);
+        loop {
+            let changes = self.remaining_changes(nodes);
+            let written =
+                subtree::write(&client, &changes, Atomicity::split(usize::MAX), |_| {}).await;
+            let done = written
+                .as_ref()
+                .map_or_else(|it| it.done, |()| changes.len());
+            created += changes[..done]
+                .iter()
+                .filter(|(_, it)| matches!(it, Change::Restore(_)))
+                .count();
+            match written {
+                Ok(()) => return Ok(created),
+                Err(it) if it.error.is_conflict() && conflicts < MAX_CONFLICTS => conflicts += 1,
+                Err(it) if created == 0 => return Err(it.error.into()),
+                Err(it) => {
+                    return Err(ConsoleError::Failed(format!(
+                        "Only {created} of {} nodes were restored: {}.",
+                        nodes.len(),
+                        it.error.reason()
+                    )));
+                }
             }
         }
-        let advances = highest.into_iter().filter_map(|(path, number)| {
-            let state = self.shared.state.read();
-            let next =
-                roo_client::internals::next_sequence(&state.tree.stat(state.tree.find(path)?));
-            let count = u32::try_from(i64::from(number) - next).ok()? + 1;
-            steps_left = steps_left.checked_sub(count)?;
-            let child = roo_client::internals::COUNTER_CHILD.to_owned();
-            Some((path.to_owned(), Change::AdvanceSequence { child, count }))
-        });
-        advances.collect()
     }
 
     fn require_parent(&self, path: &str) -> Result<(), ConsoleError> {
@@ -329,21 +390,26 @@ fn unreadable_logs(error: &StoreError) -> ConsoleError {
     ConsoleError::DataDirUnreadable
 }
 
-/// The content needed to recreate a node. `None` if it's ephemeral, and so can't be recreated for
-/// its session.
-fn restorable_entry(node: &DeletedNode<'_>, rules: &Rules) -> Option<Entry> {
+fn no_deletion(root: &str, which: &str) -> ConsoleError {
+    ConsoleError::Invalid(format!(
+        "this server's latest logs have no deletion{which} at or below {root:.200}; `roo restore` can \
+         read older logs and backups"
+    ))
+}
+
+fn entry_of(node: &DeletedNode<'_>, rules: &Rules) -> Entry {
     let kind = match kind_of(node.owner, rules) {
-        StoredKind::Ephemeral(_) => return None,
+        StoredKind::Ephemeral(_) => NodeKind::Ephemeral,
         StoredKind::Persistent => NodeKind::Persistent,
         StoredKind::Container => NodeKind::Container,
         StoredKind::Ttl(ms) => NodeKind::PersistentTtl(Duration::from_millis(ms.unsigned_abs())),
     };
-    Some(Entry {
+    Entry {
         data: node.data.map(Bytes::copy_from_slice),
-        acl: node.acl.to_vec(),
+        acl: acl_or_open(node.acl.to_vec()),
         kind: Some(kind),
-        ..Entry::default()
-    })
+        stat: node.stat,
+    }
 }
 
 /// The bytes that a node takes in a [`Plan`]. Nodes in the tree share their ACLs, but each entry has

@@ -136,6 +136,8 @@ pub(crate) struct Connection {
     pub budget: WorkBudget,
     /// The client knows about the extensions of ClickHouse Keeper.
     pub speaks_keeper: bool,
+    /// Whether the client has read [`roo_proto::restore::ANNOUNCEMENT`].
+    pub speaks_restore: bool,
     /// The wire format, if it isn't Apache's.
     pub dialect: Option<Box<Dialect>>,
     /// The state of the client's SASL login. A connection gets only one attempt.
@@ -191,6 +193,7 @@ impl Connection {
             stats,
             budget: WorkBudget::default(),
             speaks_keeper: false,
+            speaks_restore: false,
             dialect: None,
             login: None,
             held_login: None,

@@ -15,6 +15,7 @@ use roo_proto::op_code;
 use roo_proto::pages;
 use roo_proto::reply;
 use roo_proto::request::{BadRequest, RequestHeader};
+use roo_proto::restore;
 use roo_proto::stat::Stat;
 use roo_replica::replica::read_path::put_bad_request;
 use roo_state::state::State;
@@ -87,7 +88,8 @@ impl ServeContext<'_> {
             op_code::MULTI_READ if conn.speaks_keeper => {
                 return Translation::Request(op_code::KEEPER_MULTI_READ);
             }
-            op_code::KEEPER_MULTI | op_code::KEEPER_MULTI_READ => false,
+            op_code::KEEPER_MULTI => conn.speaks_restore,
+            op_code::KEEPER_MULTI_READ => false,
             op => conn.speaks_keeper || !op_code::is_keeper_extension(op),
         };
         if is_known {
@@ -117,6 +119,7 @@ impl ServeContext<'_> {
         };
         // RooKeeper's own extensions don't change the form of other requests.
         conn.speaks_keeper |= !path.starts_with(pages::ANNOUNCEMENT);
+        conn.speaks_restore |= path == restore::ANNOUNCEMENT;
         let (out, zxid) = (&mut conn.output, self.state.last_zxid());
         out.truncate(at);
         let mark = reply::begin(out, xid);
@@ -139,6 +142,10 @@ impl ServeContext<'_> {
         // Compat: C-331 announces the feed of changes, which Apache lacks.
         if path == feed::ANNOUNCEMENT {
             return self.state.change_buffer().is_enabled().then(Vec::new);
+        }
+        // Compat: C-354 announces the operations that restore a node's counters, which Apache lacks.
+        if path == restore::ANNOUNCEMENT {
+            return self.shared.ensemble.has_extensions().then(Vec::new);
         }
         // The HTTP API and the console need the extensions to make conditional writes atomic.
         let flags = if conn.stream.is_local() {

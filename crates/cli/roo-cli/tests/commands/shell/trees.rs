@@ -30,7 +30,7 @@ fn exports_to_files_and_directories_round_trip_exactly() {
     for part in [
         "\"text\":\"{\\\"workers\\\": 4}\"",
         "\"base64\":\"AP8=\"",
-        "{\"path\":\"box\",\"kind\":\"persistent\",",
+        "{\"path\":\"box\",\"kind\":\"container\",",
         "digest:u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=:cdrwa",
     ] {
         assert!(before.contains(part), "{part}: {before}");

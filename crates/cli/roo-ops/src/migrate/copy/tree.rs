@@ -1,11 +1,11 @@
 //! Compares source and target nodes for `roo migrate copy`, and plans the writes that make them
-//! equal. Clients can't set versions or sequence counters, so these are raised by repeating writes.
+//! equal.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures_util::TryStreamExt;
-use roo_client::internals::next_sequence;
+use roo_client::internals::{Loss, MAX_ACL_WRITES, RestoreSupport, next_sequence};
 use roo_client::subtree::{self, Entry, Listing};
 use roo_client::{Client, acls};
 use roo_proto::path::{ZOOKEEPER, is_under};
@@ -16,27 +16,18 @@ use roo_shell::failure::Failure;
 const KEEPER: &str = "/keeper";
 /// A node whose existence identifies the service as ClickHouse Keeper.
 const KEEPER_VERSION: &str = "/keeper/api_version";
-/// The maximum number of bytes to write to one node in order to raise its data version.
-const REPEATED_BYTES_MAX: u64 = 64 << 20;
-/// The maximum number of writes to one node in order to raise its data version.
-const DATA_WRITES_MAX: u32 = 1_000_000;
-/// The maximum number of writes to one node in order to raise its ACL version.
-const ACL_WRITES_MAX: u32 = 1_000;
-/// The maximum number of dummy children to create and delete in order to raise a node's counter for
-/// sequential names.
-pub(super) const SEQUENCE_GAP_MAX: i64 = 10_000_000;
 
 /// A compact summary of a node for comparisons, with hashes in place of its data and ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     data_hash: u64,
-    /// The length of the data plus that of the path: roughly the size of one write.
-    bytes: u64,
+    /// The size of the request that restores the node.
+    bytes: usize,
     acl_hash: u64,
     version: i32,
     aversion: i32,
     /// The number that the next sequential child would get.
-    sequence_counter: i64,
+    sequence_counter: i32,
     children: i32,
     pub(super) is_ephemeral: bool,
     is_root: bool,
@@ -47,7 +38,7 @@ impl Fingerprint {
         let (data, stat) = (node.data.as_deref().unwrap_or_default(), node.stat);
         Self {
             data_hash: hash(data),
-            bytes: (data.len() + path.len()) as u64,
+            bytes: node.request_bytes(path),
             acl_hash: hash(&node.acl),
             version: stat.version,
             aversion: stat.aversion,
@@ -71,66 +62,61 @@ pub(super) struct CopyPlan {
     /// Whether the node must be created. If it exists, it's deleted first, because versions can't
     /// decrease.
     pub(super) create: bool,
-    /// How many times the node's data must be set.
-    pub(super) data_writes: u32,
+    /// Whether the node's data must be set, or its version raised.
+    pub(super) writes_data: bool,
     /// How many times the node's ACL must be set.
-    pub(super) acl_writes: u32,
+    pub(super) acl_writes: i32,
     /// Whether the node's counter for sequential names must be raised to match the original's.
     pub(super) is_sequence_behind: bool,
-    /// Whether versions or the sequence counter will still differ afterwards, because matching them
-    /// would take too many writes, or require deleting the root or a node with children.
-    pub(super) is_inexact: bool,
+    /// The most serious difference that will remain.
+    pub(super) loss: Option<Loss>,
 }
 
 impl CopyPlan {
     /// Plans the writes that make `copy` equal to `original`. `copy` is `None` if it doesn't exist
     /// yet.
-    pub(super) fn between(original: &Fingerprint, copy: Option<&Fingerprint>) -> Self {
+    pub(super) fn between(
+        original: &Fingerprint,
+        copy: Option<&Fingerprint>,
+        support: RestoreSupport,
+    ) -> Self {
         let is_newer = |copy: &Fingerprint| {
             copy.version > original.version || copy.aversion > original.aversion
         };
         let is_deletable = |copy: &Fingerprint| copy.children == 0 && !copy.is_root;
-        let Some(copy) = copy.filter(|copy| !(is_newer(copy) && is_deletable(copy))) else {
-            return Self {
-                create: true,
-                ..Self::default()
-            };
-        };
-        let steps =
-            |from: i32, to: i32| u32::try_from(i64::from(to) - i64::from(from)).unwrap_or(0);
-        let mut is_inexact = is_newer(copy);
-        let mut data_writes = steps(copy.version, original.version);
-        if data_writes > DATA_WRITES_MAX
-            || u64::from(data_writes) * original.bytes > REPEATED_BYTES_MAX
-        {
-            (data_writes, is_inexact) = (0, true);
-        }
-        let mut acl_writes = steps(copy.aversion, original.aversion);
-        if acl_writes > ACL_WRITES_MAX {
-            (acl_writes, is_inexact) = (0, true);
-        }
-        let sequence_gap = original.sequence_counter - copy.sequence_counter;
-        Self {
-            create: false,
-            data_writes: data_writes.max(u32::from(original.data_hash != copy.data_hash)),
-            acl_writes: acl_writes.max(u32::from(original.acl_hash != copy.acl_hash)),
-            is_sequence_behind: (1..=SEQUENCE_GAP_MAX).contains(&sequence_gap),
-            is_inexact: is_inexact || sequence_gap > SEQUENCE_GAP_MAX,
-        }
-    }
-
-    /// What remains to be done after the copy has been created.
-    pub(super) fn after_create(original: &Fingerprint) -> Self {
-        let new = Fingerprint {
+        let kept = copy.filter(|copy| !(is_newer(copy) && is_deletable(copy)));
+        let copy = kept.copied().unwrap_or(Fingerprint {
             version: 0,
             aversion: 0,
+            sequence_counter: 0,
             ..*original
-        };
-        Self::between(original, Some(&new))
+        });
+        let versions = original.version.saturating_sub(copy.version).max(0);
+        let acl_writes = original
+            .aversion
+            .min(MAX_ACL_WRITES)
+            .saturating_sub(copy.aversion);
+        let gap = original.sequence_counter - copy.sequence_counter;
+        let raises_version = support.can_raise_version(original.bytes, versions.cast_unsigned());
+        let losses = [
+            (Loss::Sequence, !support.can_raise_sequence(gap)),
+            (Loss::Version, !raises_version),
+            (Loss::HigherVersion, kept.is_some_and(is_newer)),
+            (Loss::AclVersion, original.aversion > MAX_ACL_WRITES),
+        ];
+        Self {
+            create: kept.is_none(),
+            writes_data: (versions > 0 && raises_version) || original.data_hash != copy.data_hash,
+            acl_writes: acl_writes.max(i32::from(original.acl_hash != copy.acl_hash)),
+            is_sequence_behind: gap > 0 && support.can_raise_sequence(gap),
+            loss: losses
+                .into_iter()
+                .find_map(|(loss, applies)| applies.then_some(loss)),
+        }
     }
 
     pub(super) const fn is_needed(self) -> bool {
-        self.create || self.data_writes > 0 || self.acl_writes > 0 || self.is_sequence_behind
+        self.create || self.writes_data || self.acl_writes > 0 || self.is_sequence_behind
     }
 }
 
@@ -186,12 +172,13 @@ mod tests {
             };
             Fingerprint::of("/a", &node)
         };
-        let change = |original, copy| CopyPlan::between(&original, Some(&copy));
+        let change =
+            |original, copy| CopyPlan::between(&original, Some(&copy), RestoreSupport::default());
         assert!(change(fingerprint(1, 0), fingerprint(2, 0)).create);
         let with_children = change(fingerprint(1, 1), fingerprint(2, 1));
-        assert!(with_children.is_inexact && !with_children.is_needed());
+        assert!(with_children.loss == Some(Loss::HigherVersion) && !with_children.is_needed());
         let far = change(fingerprint(i32::MAX, 0), fingerprint(0, 0));
-        assert!(far.is_inexact && !far.is_needed());
-        assert_eq!(change(fingerprint(9, 0), fingerprint(2, 0)).data_writes, 7);
+        assert!(far.loss == Some(Loss::Version) && !far.is_needed());
+        assert!(change(fingerprint(9, 0), fingerprint(2, 0)).writes_data);
     }
 }

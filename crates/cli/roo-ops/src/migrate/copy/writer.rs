@@ -6,25 +6,19 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use roo_client::internals::{depth, next_sequence};
+use roo_client::internals::{Loss, Losses, RestoreSupport, depth, set_next_sequence};
 use roo_client::subtree::{self, Atomicity, Change, Entry, read_entry};
-use roo_client::{Client, CreateOptions, Error, ErrorKind, NodeKind, Version};
+use roo_client::{Client, Error, ErrorKind, NodeKind, Version};
 use roo_proto::path;
 use roo_shell::errors::{node_failure, operation_failure};
 use roo_shell::failure::Failure;
-use roo_shell::terminal;
+use roo_shell::{quotas, terminal};
 use roo_units::count;
 
 use super::tree::{self, CopyPlan, Fingerprint};
 
 /// The number of nodes that are copied concurrently.
 const CONCURRENCY: usize = 128;
-/// The size limits for one multi, when writes are repeated to raise a version or a sequence
-/// counter.
-const BATCH_LIMITS: Atomicity = Atomicity::Split {
-    max_ops: 1_000,
-    max_bytes: 256 << 10,
-};
 
 /// The chroots of the source and target sessions; empty if a session has none.
 #[derive(Clone, Debug)]
@@ -99,23 +93,29 @@ pub(super) struct Copier {
     source: Client,
     target: Client,
     chroots: Chroots,
-    /// A random name for the temporary nodes that the copier creates.
-    temp_name: String,
+    /// What the target can restore.
+    support: RestoreSupport,
+    /// The warnings that have been printed.
+    warnings: HashSet<String>,
     /// The paths that were in the source in the last round, or have changed there since. Other
     /// nodes of the target are only deleted with `--delete`.
     seen_in_source: HashSet<String>,
 }
 
 impl Copier {
-    pub(super) fn new(source: Client, target: Client, chroots: Chroots) -> Self {
-        let random = RandomState::new().hash_one(0);
-        Self {
+    pub(super) async fn new(
+        source: Client,
+        target: Client,
+        chroots: Chroots,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            support: RestoreSupport::probe(&target).await?,
             source,
             target,
             chroots,
-            temp_name: format!("roo-migrate-copy-{random:016x}"),
+            warnings: HashSet::new(),
             seen_in_source: HashSet::new(),
-        }
+        })
     }
 
     /// Refuses to copy a tree into itself, which would never end. Host names can't reveal that, so
@@ -124,8 +124,9 @@ impl Copier {
         let Some((at_source, at_target)) = self.chroots.overlap() else {
             return Ok(());
         };
+        let random = RandomState::new().hash_one(0);
         let [source_probe, target_probe] =
-            [at_source, at_target].map(|top| format!("{top}/{}", self.temp_name));
+            [at_source, at_target].map(|top| format!("{top}/roo-migrate-copy-{random:016x}"));
         match self
             .target
             .create(&target_probe, b"", NodeKind::Ephemeral)
@@ -169,29 +170,49 @@ impl Copier {
                  empty target or chroot, or delete them with --delete"
             )));
         }
-        let (mut ephemerals, mut inexact) = (0, (0, None));
+        let (mut ephemerals, mut inexact, mut losses) = (0, (0, None), Losses::default());
         for (path, original) in &originals {
             if original.is_ephemeral {
                 ephemerals += 1;
                 continue;
             }
-            let change = CopyPlan::between(original, copies.get(path));
+            let change = CopyPlan::between(original, copies.get(path), self.support);
             if change.is_needed() {
                 paths.insert(path.clone());
             }
-            if change.is_inexact {
+            if let Some(loss) = change.loss {
+                losses.add(loss, path);
                 inexact.0 += 1;
                 inexact.1.get_or_insert_with(|| path.clone());
             }
         }
         let nodes = originals.len() - ephemerals;
         self.seen_in_source = originals.into_keys().collect();
+        if !paths.is_empty() {
+            self.warn(losses).await?;
+        }
+        let quotas = quotas::read(&self.source, "/").await?;
+        let quotas = quotas::without_nested(&self.target, quotas).await?;
+        let changed = self.sync_nodes(paths).await?;
+        quotas::write(&self.target, &quotas).await?;
         Ok(Round {
             nodes,
             ephemerals,
-            changed: self.sync_nodes(paths).await?,
+            changed,
             inexact,
         })
+    }
+
+    /// Says how the copies will differ, unless an earlier round has said so.
+    async fn warn(&mut self, mut losses: Losses) -> Result<(), Failure> {
+        losses.add(Loss::Times, "/");
+        if !RestoreSupport::probe(&self.source).await?.has_extension {
+            losses.add(Loss::Kind, "/");
+        }
+        let mut warnings = losses.warnings();
+        warnings.retain(|it| self.warnings.insert(it.clone()));
+        terminal::print_warnings(&warnings);
+        Ok(())
     }
 
     /// Copies nodes that have changed in the source. Returns how many differed.
@@ -273,72 +294,57 @@ impl Copier {
     async fn write(
         &self,
         path: &str,
-        original: Entry,
+        mut original: Entry,
         copy: Option<Entry>,
     ) -> Result<bool, Failure> {
         tree::require_visible_acl(path, &original)?;
         let wanted = Fingerprint::of(path, &original);
-        let copy = copy.map(|copy| Fingerprint::of(path, &copy));
-        let mut plan = CopyPlan::between(&wanted, copy.as_ref());
-        let needs_create = plan.create;
-        if needs_create {
-            if copy.is_some() {
-                self.delete(path).await?;
-            }
-            match self.create(path, &original).await {
-                // Its parent has been deleted in the meantime.
-                Err(error) if *error.kind() == ErrorKind::NoNode => return Ok(true),
-                created => created.map_err(|error| target_refused(&error, path))?,
-            }
-            plan = CopyPlan::after_create(&wanted);
+        let found = copy.as_ref().map(|copy| Fingerprint::of(path, copy));
+        let plan = CopyPlan::between(&wanted, found.as_ref(), self.support);
+        if plan.create && copy.is_some() {
+            self.delete(path).await?;
         }
-        if plan.data_writes > 0 {
-            let (data, count) = (original.data.unwrap_or_default(), plan.data_writes);
-            let advance = [(path.to_owned(), Change::AdvanceVersion { data, count })];
-            let written = subtree::write(&self.target, &advance, BATCH_LIMITS, |_| {}).await;
-            written.map_err(|partial| target_refused(&partial.error, path))?;
-        }
-        for _ in 0..plan.acl_writes {
-            let set = self.target.set_acl(path, &original.acl, Version::Any);
-            set.await.map_err(|error| target_refused(&error, path))?;
-        }
-        Ok(needs_create || plan.data_writes > 0 || plan.acl_writes > 0)
+        let Some(copy) = copy.filter(|_| !plan.create) else {
+            // The counter follows after the children.
+            set_next_sequence(&mut original.stat, 0);
+            return self.apply(path, original.into_restore()).await;
+        };
+        let data = original.data.unwrap_or_default();
+        let set = plan
+            .writes_data
+            .then(|| Change::overwrite(data, &original.stat, &copy.stat));
+        let (acl, version) = (original.acl, Version::Any);
+        let set_acl = Change::SetAcl { acl, version };
+        let set_acls = (0..plan.acl_writes).map(|_| set_acl.clone());
+        self.apply(path, set.into_iter().chain(set_acls)).await
     }
 
-    /// Creates a node in the target. This is a plain request, because the headers of a multi would
-    /// push the largest nodes over the packet limit.
-    async fn create(&self, path: &str, original: &Entry) -> Result<(), Error> {
-        if let Some(Change::Create { data, acl, kind }) = original.clone().into_create() {
-            let mut options = CreateOptions::new(kind, acl);
-            options.no_data = data.is_none();
-            let data = data.unwrap_or_default();
-            self.target.create(path, &data, options).await?;
+    /// Changes one node of the target. Returns whether there were any changes.
+    async fn apply(
+        &self,
+        path: &str,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> Result<bool, Failure> {
+        let changes: Vec<_> = changes
+            .into_iter()
+            .map(|it| (path.to_owned(), it))
+            .collect();
+        match subtree::write(&self.target, &changes, Atomicity::split(usize::MAX), |_| {}).await {
+            // With NoNode, its parent has been deleted in the meantime.
+            Err(partial) if *partial.error.kind() != ErrorKind::NoNode => {
+                Err(target_refused(&partial.error, path))
+            }
+            _ => Ok(!changes.is_empty()),
         }
-        Ok(())
     }
 
-    /// Creates and deletes dummy children until the target node's counter for sequential names
-    /// equals the source's. Returns whether it wrote anything.
+    /// Raises the target node's counter for sequential names to the source's. Returns whether it was lower.
     async fn sync_sequence_counter(&self, path: String) -> Result<bool, Failure> {
         let (original, copy) =
             futures_util::join!(self.source.exists(&path), self.target.exists(&path));
-        let (Some(original), Some(copy)) = (original?, copy?) else {
-            return Ok(false);
-        };
-        let missing = next_sequence(&original) - next_sequence(&copy);
-        let Ok(count @ 1..) = u32::try_from(missing) else {
-            return Ok(false);
-        };
-        if missing > tree::SEQUENCE_GAP_MAX {
-            return Ok(false);
-        }
-        let child = self.temp_name.clone();
-        let advance = [(path, Change::AdvanceSequence { child, count })];
-        let written = subtree::write(&self.target, &advance, BATCH_LIMITS, |_| {}).await;
-        written.map_err(|partial| {
-            target_refused(&partial.error, &path::join(&partial.path, &self.temp_name))
-        })?;
-        Ok(true)
+        let both = original?.zip(copy?);
+        let raise = both.and_then(|(original, copy)| Change::raise_sequence(&original, &copy));
+        self.apply(&path, raise).await
     }
 
     /// Ends both sessions. If a server doesn't answer, they time out.

@@ -150,10 +150,10 @@ fn mistakes_are_explained_without_secrets() {
 fn java_flags_are_split_as_the_shell_does_it() {
     let mut settings = Settings::default();
     let flags = "-Dzookeeper.ssl.keyStore.password=it's";
-    settings.read_java_flags(flags).unwrap();
+    settings.read_java_flags(JAVA_FLAGS, flags).unwrap();
     let expected = PasswordSource::Text("it's".into());
     assert_eq!(settings.ssl.key_store.password, expected);
-    let quoted = settings.read_java_flags("'-Dzookeeper.client.secure=true'");
+    let quoted = settings.read_java_flags(JAVA_FLAGS, "'-Dzookeeper.client.secure=true'");
     assert!(quoted.unwrap_err().text.contains("begins with a quote"));
 }
 
@@ -165,6 +165,6 @@ fn a_jaas_file_can_be_a_url_and_use_properties() {
     fs::write(&file, text).unwrap();
     let mut settings = Settings::default();
     let flags = format!("-Dsecret=x -D{JAAS}==file:{}", file.path().display());
-    settings.read_java_flags(&flags).unwrap();
+    settings.read_java_flags(JAVA_FLAGS, &flags).unwrap();
     assert!(settings.login().unwrap().is_some());
 }

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::slice;
 use std::time::Duration;
 
+use roo_client::internals::{format_quota, next_sequence, set_next_sequence};
 use roo_client::subtree::{Entry, EntryRef};
-use roo_client::{Acl, NodeKind, acls};
+use roo_client::{Acl, NodeKind, Quota, Stat, acls};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, Result};
@@ -43,6 +44,17 @@ pub(super) struct ArchivedNode {
     /// The ACL as `scheme:id:cdrwa`, or with a number if the letters cannot express the
     /// permissions.
     pub acl: Vec<String>,
+    /// The versions of the data and of the ACL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<i32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acl_version: Option<i32>,
+    /// The number of the next sequential child.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_sequence: Option<i32>,
+    /// The limits of the node's quota, as in `zookeeper_limits`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<String>,
 }
 
 /// The contents of a file.
@@ -56,7 +68,8 @@ pub(super) struct File {
 
 impl ArchivedNode {
     /// Converts a node. `path` is relative to the exported node.
-    pub(super) fn new(node: EntryRef<'_>, path: Option<String>) -> Self {
+    pub(super) fn new(node: EntryRef<'_>, path: Option<String>, quota: Option<Quota>) -> Self {
+        let unless_zero = |number| Some(number).filter(|it| *it != 0);
         let kind = node.kind_or_persistent();
         let (mut text, mut base64) = (None, None);
         if let Some(data) = node.data {
@@ -72,6 +85,10 @@ impl ArchivedNode {
             text,
             base64,
             acl: node.acl.iter().map(acl_text).collect(),
+            version: unless_zero(node.stat.version),
+            acl_version: unless_zero(node.stat.aversion),
+            next_sequence: unless_zero(next_sequence(&node.stat)),
+            quota: quota.map(format_quota),
         }
     }
 
@@ -84,11 +101,20 @@ impl ArchivedNode {
             }
             (Some(_), Some(_)) => return Err("it has both text and base64".to_owned()),
         };
+        let mut stat = Stat {
+            version: self.version.unwrap_or(0),
+            aversion: self.acl_version.unwrap_or(0),
+            ..Stat::default()
+        };
+        match self.next_sequence.unwrap_or(0) {
+            ..0 => return Err("its next_sequence is negative".to_owned()),
+            next => set_next_sequence(&mut stat, next),
+        }
         Ok(Entry {
             kind: Some(self.node_kind()?),
             acl: self.acl()?,
             data: data.map(Into::into),
-            ..Entry::default()
+            stat,
         })
     }
 

@@ -2,14 +2,17 @@
 
 use clap::Args;
 use futures_util::TryStreamExt;
+use roo_client::internals::RestoreSupport;
 use roo_client::subtree::{self, Atomicity, Change, Listing, PartialWrite, Subtree};
 use roo_client::{ErrorKind, acls};
+use roo_proto::path::{ZOOKEEPER, is_under};
 use serde_json::json;
 
 use crate::errors::{check_path, node_failure, operation_failure};
-use crate::failure::{Failure, Result};
+use crate::failure::{Exit, Failure, Result};
+use crate::quotas;
 use crate::shell::Shell;
-use crate::terminal::and_more;
+use crate::terminal::{and_more, print_warnings};
 
 /// Arguments of `roo cp`.
 #[derive(Args, Debug)]
@@ -65,7 +68,7 @@ async fn read(shell: &mut Shell, from: &str, to: &str, levels: usize) -> Result<
     if from == "/" {
         return Err(Failure::failed("the root cannot be copied or moved"));
     }
-    if roo_proto::path::is_under(to, from) {
+    if is_under(to, from) {
         return Err(Failure::failed(format!("{to} is inside {from}")));
     }
     let client = shell.client()?;
@@ -100,7 +103,7 @@ fn plan(nodes: Subtree, from: &str, to: &str, is_move: bool) -> Result<Vec<(Stri
         let target = format!("{to}{}", path.strip_prefix(from).unwrap_or_default());
         let version = node.stat.version.into();
         changes.push((path.clone(), Change::Check { version }));
-        changes.extend(node.into_create().map(|create| (target, create)));
+        changes.extend(node.into_restore().map(|restore| (target, restore)));
         if is_move {
             deletions.push((path, Change::Delete { version }));
         }
@@ -119,9 +122,23 @@ async fn transfer(
 ) -> Result<()> {
     let (count, verb) = (nodes.len(), if is_move { "moved" } else { "copied" });
     let changes = plan(nodes, from, to, is_move)?;
-    let written = subtree::write(&shell.client()?, &changes, Atomicity::Single, |_| {}).await;
-    written.map_err(|PartialWrite { failed, error, .. }| match (changes.get(failed), error.kind()) {
-        (Some((path, Change::Create { .. })), _) => operation_failure(&error.in_operation("create"), path),
+    let client = shell.client()?;
+    let quotas = quotas::read(&client, from).await?.into_iter();
+    let quotas = quotas
+        .map(|(path, quota)| (path.replacen(from, to, 1), quota))
+        .collect();
+    let quotas = quotas::without_nested(&client, quotas).await?;
+    print_warnings(&RestoreSupport::probe(&client).await?.warnings(&changes));
+    let written = subtree::write(&client, &changes, Atomicity::Single, |_| {}).await;
+    written.map_err(|PartialWrite { done, failed, path, error }| match (changes.get(failed), error.kind()) {
+        _ if done > 0 => Failure::new(Exit::PartiallyDone, format!(
+            "the nodes were {verb}, but {path} didn't get its counters: {}", error.reason()
+        )),
+        // The request fits, but the transaction that the server makes of it doesn't.
+        (_, ErrorKind::BadArguments(_)) if !is_under(from, ZOOKEEPER) && !is_under(to, ZOOKEEPER) => Failure::failed(format!(
+            "{from} is too large for one transaction; use export and import instead"
+        )),
+        (Some((path, Change::Restore(_))), _) => operation_failure(&error.in_operation("create"), path),
         (_, ErrorKind::TooLarge { bytes, limit }) if !error.outcome_unknown() => Failure::failed(format!(
             "{from} is too large for one transaction: {count} nodes take {bytes} bytes, the limit is \
              {limit}; use export and import instead"
@@ -132,6 +149,7 @@ async fn transfer(
         (_, ErrorKind::BadArguments(_)) => operation_failure(&error.in_operation("delete"), from),
         _ => operation_failure(&error, from),
     })?;
+    quotas::write(&client, &quotas).await?;
     if shell.out.json {
         let object = json!({ "from": from, "to": to, "nodes": count });
         return shell.out.json(&object);

@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use futures_util::TryStreamExt;
 use jiff::Timestamp;
-use roo_client::acls;
+use roo_client::internals::{Loss, Losses, RestoreSupport};
 use roo_client::subtree::{self, EntryRef, Listing};
+use roo_client::{Quota, acls};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use serde_json::json;
@@ -19,7 +20,7 @@ use super::archive::{ArchivedNode, FORMAT, NODE_FILE, folder_name};
 use crate::errors::{check_path, node_failure};
 use crate::failure::{Failure, Result};
 use crate::shell::Shell;
-use crate::terminal;
+use crate::{quotas, terminal};
 
 /// Arguments of `roo export`.
 #[derive(Args, Debug)]
@@ -72,6 +73,12 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ExportArguments) -> Resul
     let start_zxid = client.last_zxid();
     let listing = Listing::read(&client, path, usize::MAX).await;
     let paths = listing.paths().map_err(node_failure)?;
+    let quotas = quotas::read(&client, path).await?;
+    if !RestoreSupport::probe(&client).await?.has_extension {
+        let mut losses = Losses::default();
+        losses.add(Loss::Kind, path);
+        terminal::print_warnings(&losses.warnings());
+    }
     let now = Timestamp::now();
     let mut sink = Sink::open(&arguments.target, arguments.overwrite, path, now)?;
     let progress = shell.running.begin(&shell.out, "exporting", paths.len());
@@ -79,7 +86,7 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ExportArguments) -> Resul
     let mut nodes = subtree::entries(&client, &paths);
     while let Some((path, node)) = nodes.try_next().await.map_err(node_failure)? {
         summary.count(node.view(), start_zxid.0);
-        sink.put(&path, node.view())?;
+        sink.put(&path, node.view(), quotas.get(&path).copied())?;
         progress.add(1);
     }
     drop(progress);
@@ -227,19 +234,20 @@ impl Sink {
     }
 
     /// Writes a node, whose parent must have been written.
-    pub fn put(&mut self, path: &str, node: EntryRef<'_>) -> Result<()> {
+    pub fn put(&mut self, path: &str, node: EntryRef<'_>, quota: Option<Quota>) -> Result<()> {
         let relative = path.strip_prefix(&self.top).unwrap_or(path);
         let relative = relative.trim_start_matches('/');
         if matches!(self.format, Format::Folder) {
             let mut folder = self.staging_path.clone();
             folder.extend(relative.split_terminator('/').map(folder_name));
             fs::create_dir_all(&folder).map_err(|error| file_write_failure(&folder, &error))?;
-            let text = serde_json::to_string_pretty(&ArchivedNode::new(node, None));
+            let text = serde_json::to_string_pretty(&ArchivedNode::new(node, None, quota));
             let text = text.map_err(|error| Failure::failed(error.to_string()))?;
             let file = folder.join(NODE_FILE);
             return write_new(&file, &(text + "\n"));
         }
-        let text = serde_json::to_string(&ArchivedNode::new(node, Some(relative.to_owned())));
+        let text =
+            serde_json::to_string(&ArchivedNode::new(node, Some(relative.to_owned()), quota));
         let text = text.map_err(|error| Failure::failed(error.to_string()))?;
         let separator = std::mem::replace(&mut self.separator, ",\n");
         self.text(separator)?;

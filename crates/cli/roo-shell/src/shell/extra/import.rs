@@ -7,18 +7,19 @@ use std::path::Path;
 
 use clap::Args;
 use futures_util::TryStreamExt;
+use roo_client::internals::{RestoreSupport, parse_quota};
 use roo_client::subtree::{self, Atomicity, Change, ChangedParts, Entry, PartialWrite, Subtree};
-use roo_client::{Client, ErrorKind, acls};
-use roo_proto::path::join;
+use roo_client::{Client, ErrorKind, Stat, acls};
+use roo_proto::path::{ZOOKEEPER, is_under, join};
 use serde_json::json;
 
 use super::archive::{self, ArchivedNode};
 use super::export::is_folder;
 use crate::errors::{check_path, exit_after, node_failure, operation_failure};
 use crate::failure::{Failure, Result};
+use crate::quotas;
 use crate::shell::Shell;
-use crate::terminal::and_more;
-use crate::terminal::escape;
+use crate::terminal::{and_more, escape, print_warnings};
 
 /// Arguments of `roo import`.
 #[derive(Args, Debug)]
@@ -59,7 +60,16 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ImportArguments) -> Resul
     let archived = read(&arguments.source)?;
     let client = shell.client()?;
     let nodes = nodes(&client, &arguments.source, path, &archived)?;
+    let quotas = nodes.iter().zip(&archived).filter_map(|((path, _), node)| {
+        Some((path.clone(), parse_quota(node.quota.as_ref()?.as_bytes())))
+    });
+    let quotas = quotas::without_nested(&client, quotas.collect()).await?;
     let plan = plan(&client, nodes, arguments).await?;
+    print_warnings(
+        &RestoreSupport::probe(&client)
+            .await?
+            .warnings(&plan.changes),
+    );
     if arguments.dry_run {
         return print_dry_run(shell, &plan);
     }
@@ -74,6 +84,7 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ImportArguments) -> Resul
     let written = subtree::write(&client, &plan.changes, atomicity, report).await;
     drop(progress);
     written.map_err(|partial| failure(&partial, total))?;
+    quotas::write(&client, &quotas).await?;
     if shell.out.json {
         return shell.out.json(&json!({
             "path": path, "changes": total, "same": plan.unchanged, "left": plan.kept,
@@ -161,7 +172,7 @@ fn nodes(
                  that have the admin permission, or enter the digest",
             ));
         }
-        if let Some(create) = node.clone().into_create()
+        if let Some(create) = node.clone().into_restore()
             && let Err(error) = roo_client::internals::check_size(client, &path, &create)
             && let ErrorKind::TooLarge { limit, .. } = error.kind()
         {
@@ -193,15 +204,22 @@ async fn plan(
     let existing = subtree::entries(client, &paths).try_collect().await;
     let existing: Subtree = existing.map_err(node_failure)?;
     let mut conflict = None;
-    for (path, node) in nodes {
+    for (path, mut node) in nodes {
+        // The server keeps the counters of its own nodes.
+        if is_under(&format!("{}{path}", client.chroot()), ZOOKEEPER) {
+            node.stat = Stat::default();
+        }
         let data = node.data.clone().unwrap_or_default();
         let size = data.len();
         let mut changes = Vec::new();
         if let Some(old) = existing.get(&path) {
+            let mut raises: Vec<_> =
+                Change::catch_up(node.view(), old.data.as_deref(), &old.stat).collect();
             let parts = ChangedParts::between(&old.view(), &node.view());
             if parts.data {
-                let version = old.stat.version.into();
-                changes.push(Change::Set { data, version });
+                // Null and empty data count as the same there.
+                raises.retain(|it| matches!(it, Change::RaiseSequence { .. }));
+                changes.push(Change::overwrite(data, &node.stat, &old.stat));
             }
             // If the server masks the password digests in the existing ACL, assume that it differs.
             if parts.acl || acls::is_hidden(&old.acl) {
@@ -212,11 +230,13 @@ async fn plan(
                 plan.unchanged += 1;
             } else if !arguments.overwrite {
                 plan.kept += 1;
-                conflict.get_or_insert(path);
-                continue;
+                conflict.get_or_insert_with(|| path.clone());
+                changes.clear();
             }
+            // A new ACL may forbid them, so they go first.
+            changes.splice(..0, raises);
         } else {
-            changes.extend(node.into_create());
+            changes.extend(node.into_restore());
         }
         for change in changes {
             plan.changes.push((path.clone(), change));
@@ -236,7 +256,8 @@ async fn plan(
 fn print_dry_run(shell: &mut Shell, plan: &Plan) -> Result<()> {
     for ((path, change), bytes) in plan.changes.iter().zip(&plan.sizes) {
         let verb = match change {
-            Change::Create { .. } => "create",
+            Change::Restore(_) => "create",
+            Change::RaiseSequence { .. } => "raiseSequence",
             Change::SetAcl { .. } => "setAcl",
             _ => "set",
         };

@@ -85,6 +85,14 @@ fn keeper(model: &mut Model, op: &KeeperOp<'_>) -> CheckResult<()> {
             Ok(())
         }
         KeeperOp::CheckStat { path, version, .. } => node(model, path, *version).map(drop),
+        KeeperOp::RaiseVersion { path, version, .. } => {
+            if node(model, path, -1)? >= *version {
+                return Err(ErrorCode::BAD_VERSION);
+            }
+            model.insert(path.to_string(), *version);
+            Ok(())
+        }
+        KeeperOp::RaiseSequence { path, .. } => node(model, path, -1).map(drop),
         KeeperOp::TryRemove { path, version } => {
             let _ = remove(model, path, *version);
             Ok(())
@@ -108,7 +116,7 @@ fn run(model: &mut Model, op: &MultiOp<'_>) -> CheckResult<()> {
 
 fn operation() -> impl Strategy<Value = MultiOp<'static>> {
     let version = prop_oneof![3 => Just(-1), 1 => 0..3];
-    (0..9, 0..PATHS.len(), version, 0..6u32).prop_map(|(kind, path, version, limit)| {
+    (0..11, 0..PATHS.len(), version, 0..6u32).prop_map(|(kind, path, version, limit)| {
         let path = PATHS[path];
         let (name, create) = (path.into(), create_op(op_code::CREATE, path, 0, -1));
         match kind {
@@ -135,6 +143,15 @@ fn operation() -> impl Strategy<Value = MultiOp<'static>> {
                 path: name,
                 version,
                 stat: ANY,
+            }),
+            8 => MultiOp::Keeper(KeeperOp::RaiseVersion {
+                path: name,
+                version: limit.cast_signed(),
+                data: None,
+            }),
+            9 => MultiOp::Keeper(KeeperOp::RaiseSequence {
+                path: name,
+                next: 10 * version,
             }),
             7 => MultiOp::Keeper(KeeperOp::TryRemove {
                 path: name,

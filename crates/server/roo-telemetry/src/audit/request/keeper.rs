@@ -14,6 +14,8 @@ pub(super) fn describe_write(op: &KeeperOp<'_>, line: &Record<'_>, add: &mut Add
     let (operation, znode_type) = match op {
         KeeperOp::CreateIfNotExists(create) => ("create", mode_name(create.flags)),
         KeeperOp::RemoveRecursive { .. } | KeeperOp::TryRemove { .. } => ("delete", None),
+        KeeperOp::RaiseVersion { .. } => ("setData", None),
+        KeeperOp::RaiseSequence { .. } => ("raiseSequence", None),
         KeeperOp::CheckNotExists { .. } | KeeperOp::CheckStat { .. } => return,
     };
     add(&Record {

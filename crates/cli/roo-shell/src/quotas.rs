@@ -1,0 +1,69 @@
+//! Gives copies the quotas of their originals. Quotas are stored by path below `/zookeeper`, so they
+//! don't come along with the nodes.
+
+use std::collections::BTreeMap;
+
+use roo_client::{Client, ErrorKind, Quota};
+use roo_proto::path::is_under;
+
+use crate::errors::node_failure;
+use crate::failure::{Exit, Failure, Result};
+use crate::terminal;
+
+/// Limits by the paths of their subtrees.
+pub type Quotas = BTreeMap<String, Quota>;
+
+/// The quotas at and below `top`. If the session may not read them, this warns and returns none.
+pub async fn read(client: &Client, top: &str) -> Result<Quotas> {
+    match client.quotas(top).await {
+        Ok(all) => Ok(all
+            .into_iter()
+            .map(|(path, it)| (path, it.limits))
+            .collect()),
+        Err(error) if *error.kind() == ErrorKind::NoAuth => {
+            let text = "You may not read /zookeeper/quota, so the copy will have no quotas.";
+            terminal::print_warnings(&[text.into()]);
+            Ok(Quotas::new())
+        }
+        Err(error) => Err(node_failure(error)),
+    }
+}
+
+/// Leaves out, with a warning, the quotas that would be above or below an existing one.
+pub async fn without_nested(client: &Client, mut quotas: Quotas) -> Result<Quotas> {
+    if quotas.is_empty() {
+        return Ok(quotas);
+    }
+    for other in read(client, "/").await?.keys() {
+        let nested = quotas.extract_if(.., |it, _| {
+            it != other && (is_under(it, other) || is_under(other, it))
+        });
+        let warnings = nested.map(|(path, _)| {
+            format!(
+                "{path} won't get its quota, because {other} has one, and quotas can't be nested."
+            )
+        });
+        terminal::print_warnings(&Vec::from_iter(warnings));
+    }
+    Ok(quotas)
+}
+
+/// Sets each quota whose node exists, and has none yet.
+pub async fn write(client: &Client, quotas: &Quotas) -> Result<()> {
+    for (path, quota) in quotas {
+        let set = match client.quota(path).await {
+            Ok(None) => client.set_quota(path, *quota).await,
+            existing => existing.map(drop),
+        };
+        if let Err(error) = set
+            && *error.kind() != ErrorKind::NoNode
+        {
+            let text = format!(
+                "the nodes were written, but {path} didn't get its quota: {}",
+                error.reason()
+            );
+            return Err(Failure::new(Exit::PartiallyDone, text));
+        }
+    }
+    Ok(())
+}

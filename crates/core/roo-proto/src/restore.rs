@@ -1,0 +1,14 @@
+//! RooKeeper's extension for tools that copy or restore nodes (ADR 0066). It adds what ZooKeeper's
+//! transactions can express, but its requests can't:
+//!
+//! - [`KeeperOp::RaiseVersion`](crate::keeper::KeeperOp::RaiseVersion) and
+//!   [`KeeperOp::RaiseSequence`](crate::keeper::KeeperOp::RaiseSequence), as parts of an
+//!   [`op_code::KEEPER_MULTI`](crate::op_code::KEEPER_MULTI).
+//! - [`op_code::GET_OWNER`](crate::op_code::GET_OWNER), which reveals containers and times to live.
+
+/// A virtual node that exists while the leader supports this extension. A connection must read it first.
+pub const ANNOUNCEMENT: &str = "/keeper/rookeeper/restore";
+
+/// Only the creation of a child can raise a sequence counter. A child with this name is created for that,
+/// and deleted in the same transaction.
+pub const COUNTER_CHILD: &str = "roo-restore-counter";
