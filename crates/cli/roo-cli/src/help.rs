@@ -17,11 +17,14 @@ const GROUPS: [(&str, &str); 9] = [
     ),
     (
         "Coordinate apps",
-        "lock elect counter barrier member wait-for",
+        "lock elect counter barrier group wait-for",
     ),
     ("Run servers", "server init join ensemble observe migrate"),
     ("Monitor", "status doctor events console ping bench"),
-    ("Administer", "config reconfig leader client session quota"),
+    (
+        "Administer",
+        "member config reconfig leader client session quota",
+    ),
     (
         "Back up, repair",
         "backup restore undo recover log snapshot",

@@ -106,6 +106,8 @@ enum Command {
     Ping(Box<ping::PingArguments>),
     /// Open the web console with the credentials of the command line.
     Console(console::ConsoleArguments),
+    /// Add, remove or replace a server of the ensemble.
+    Member(ensemble::members::MemberArguments),
     /// Transfer the leadership to another server.
     Leader(ensemble::leader::LeaderArguments),
     /// Find problems in an ensemble, and say what to do about them.
@@ -198,8 +200,7 @@ fn wants_json(args: &[OsString]) -> bool {
 
 /// The definitions of all commands.
 fn command() -> clap::Command {
-    let roo = Arguments::command().mut_subcommand("member", ensemble::members::augment);
-    help::with_overview(shell::augment(roo))
+    help::with_overview(shell::augment(Arguments::command()))
 }
 
 fn run(args: &[OsString]) -> Result<()> {
@@ -233,13 +234,6 @@ fn run(args: &[OsString]) -> Result<()> {
 }
 
 fn run_parsed(matches: &ArgMatches) -> Result<()> {
-    if let Some(("member", member)) = matches.subcommand()
-        && member.subcommand().is_some()
-    {
-        let global =
-            ConnectArguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
-        return ensemble::members::run(member, &global, &mut Output::new(matches.get_flag("json")));
-    }
     let arguments = Arguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
     // `global` has the connection options that precede the subcommand.
     let (global, out) = (arguments.connect, &mut Output::new(arguments.json));
@@ -267,6 +261,7 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         Some(Command::Quota(arguments)) => quota::run(arguments, &global),
         Some(Command::Session(arguments)) => administration::sessions(arguments, &global, out),
         Some(Command::Ping(arguments)) => ping::run(*arguments, &global, out),
+        Some(Command::Member(arguments)) => ensemble::members::run(arguments, &global, out),
         Some(Command::Leader(arguments)) => ensemble::leader::run(arguments, &global, out),
         Some(Command::PreStop(arguments)) => pre_stop::run(*arguments, &global),
         Some(Command::Status(arguments)) => ensemble::report::run_status(*arguments, &global),

@@ -11,8 +11,8 @@ mod barrier;
 mod contender;
 mod counter;
 mod elect;
+mod group;
 mod lock;
-mod member;
 mod program;
 mod session_deadline;
 mod supervisor;
@@ -114,17 +114,14 @@ Exit codes: 0 done, 1 rejected or out of range, 2 invalid arguments, 3 no server
     #[command(after_help = help!("  roo barrier /barriers/start --size 3
   roo barrier /barriers/load --size 3 --timeout 5m -- load-test --for 60s"))]
     Barrier(barrier::BarrierArguments),
-    /// Join or list a group of processes, or change the servers.
+    /// Join or list a group of processes.
     ///
     /// Creates an ephemeral node NAME below PATH, runs CMD, and deletes the node when CMD ends.
     /// Without NAME and CMD, lists the members. Compatible with Curator's GroupMember.
-    ///
-    /// With add, remove or replace instead of PATH, changes the servers of the ensemble. `roo status`
-    /// lists those.
-    #[command(after_help = help!("  roo member /services/search \"$HOSTNAME\" --data 10.0.0.1:8080 -- search-server
-  roo member /services/search               list the members with their data
-  roo member /services/search --json | jq -r .id"))]
-    Member(member::MemberArguments),
+    #[command(after_help = help!("  roo group /services/search \"$HOSTNAME\" --data 10.0.0.1:8080 -- search-server
+  roo group /services/search                list the members with their data
+  roo group /services/search --json | jq -r .id"))]
+    Group(group::GroupArguments),
     /// Wait until a node exists, has a value, or is deleted.
     ///
     /// Returns immediately if that is already the case. A state that lasts only for a moment can be
@@ -155,8 +152,8 @@ pub fn run(command: Coordination, global_options: &ConnectArguments) -> Result<(
             args.program.failure_code,
             barrier::run(args, global_options),
         ),
-        Coordination::Member(args) => {
-            with_failure_code(args.program.failure_code, member::run(args, global_options))
+        Coordination::Group(args) => {
+            with_failure_code(args.program.failure_code, group::run(args, global_options))
         }
         Coordination::Counter(args) => connect::block_on(counter::run(args, global_options)),
         Coordination::WaitFor(args) => connect::block_on(wait_for::run(args, global_options)),

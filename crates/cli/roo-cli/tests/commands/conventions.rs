@@ -66,7 +66,7 @@ const SAMPLES: &[(&str, &str, Kind)] = &[
     ("barrier", "/barrier --size 1", Silent),
     ("lock", "/held --list", Online),
     ("elect", "/leader --list", Online),
-    ("member", "/m", Online),
+    ("group", "/m", Online),
     ("setquota", "-n 9 /a", Online),
     ("listquota", "/a", Online),
     ("delquota", "/a", Online),
@@ -197,8 +197,7 @@ fn every_command_has_help_and_a_sample_and_rejects_unknown_options() {
         help.assert_all(0, &[&format!("Usage: roo {name}"), "--json"]);
         let below = names_between(&help.out, "Commands:", "\n\n");
         pending.extend(below.iter().map(|word| format!("{name} {word}")));
-        // `roo member` also works without a subcommand.
-        if below.is_empty() || name == "member" {
+        if below.is_empty() {
             let line = format!("{name} --json --no-such-option");
             assert_fails(&line, &run(&line), 2);
             assert!(found.insert(name.clone()), "{name} is listed");

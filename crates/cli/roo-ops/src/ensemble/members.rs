@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
+use clap::{Args, Subcommand};
 use roo_client::ErrorKind;
 use roo_proto::ensemble::parse_member;
 use roo_proto::ids::ServerId;
@@ -26,6 +26,13 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The first and the longest pause between two requests, each of which is in the audit log.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// Arguments of `roo member`.
+#[derive(Args, Debug)]
+pub struct MemberArguments {
+    #[command(subcommand)]
+    command: Command,
+}
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -59,6 +66,8 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
+    #[command(external_subcommand)]
+    Other(Vec<String>),
 }
 
 #[derive(Args, Debug)]
@@ -81,26 +90,23 @@ fn server_line(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Adds the subcommands to `roo member`, which otherwise takes the path of a group.
-#[must_use]
-pub fn augment(member: clap::Command) -> clap::Command {
-    Command::augment_subcommands(member)
-        .subcommand_negates_reqs(true)
-        .args_conflicts_with_subcommands(true)
-        .disable_help_subcommand(true)
-}
-
-/// Runs the subcommand in `member`, the arguments of `roo member`.
+/// Runs a subcommand.
 ///
 /// # Errors
 /// With a one-line message about what failed and what to do.
 pub fn run(
-    member: &ArgMatches,
+    arguments: MemberArguments,
     global_options: &ConnectArguments,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let command = Command::from_arg_matches(member);
-    let (remove, add, options) = match command.map_err(|error| Failure::usage(error.to_string()))? {
+    let (remove, add, options) = match arguments.command {
+        Command::Other(words) => {
+            return Err(Failure::usage(format!(
+                "member {}: expected add, remove or replace. `roo status` lists the servers, and \
+                 `roo group` joins or lists a group of processes",
+                words.first().map_or("", String::as_str)
+            )));
+        }
         Command::Add { new, options } => (None, Some(new), options),
         Command::Remove { id, options } => (Some(id), None, options),
         Command::Replace {

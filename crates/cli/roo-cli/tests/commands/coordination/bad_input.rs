@@ -12,7 +12,7 @@ fn commands(path: &str) -> [Vec<&str>; 6] {
         vec!["elect", path, "--", "true"],
         vec!["counter", path, "+1"],
         vec!["barrier", path, "--size", "1", "--", "true"],
-        vec!["member", path, "me", "--", "true"],
+        vec!["group", path, "me", "--", "true"],
         vec!["wait-for", path, "--value", "x", "--timeout", "1m"],
     ]
 }
@@ -41,7 +41,7 @@ fn invalid_paths_are_refused() {
             assert!(output.err.starts_with("roo: "), "{words:?}: {output:?}");
         }
     }
-    let name = ["member", "/group", "a/b", "--", "true"];
+    let name = ["group", "/group", "a/b", "--", "true"];
     fixture.roo(&name).refused(1, "contain a slash");
 }
 
@@ -69,7 +69,7 @@ fn invalid_arguments_are_refused_before_any_change() {
         &["counter", "/a", "+1", "--change", "x"],
         &["barrier", "/a"],
         &["barrier", "/a", "--size", "0"],
-        &["member", "/a", "me"],
+        &["group", "/a", "me"],
         &["wait-for", "/a", "--gone", "--value", "x"],
     ] {
         let output = Output::of(roo().args(["-s", "127.0.0.1:1"]).args(words));

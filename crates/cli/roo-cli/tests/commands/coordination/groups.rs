@@ -87,23 +87,23 @@ fn all_participants_begin_and_end_together() {
 #[test]
 fn a_member_is_listed_while_its_program_runs() {
     let fixture = fixture();
-    assert_eq!(fixture.ok(&["member", "/group"]).out, "");
+    assert_eq!(fixture.ok(&["group", "/group"]).out, "");
     let program = ["--", "sh", "-c", "echo there; exec cat"];
-    let words = ["member", "/group", "one", "--data", "10.0.0.1:80"];
+    let words = ["group", "/group", "one", "--data", "10.0.0.1:80"];
     let mut one = fixture.run(&[&words, &program as &[&str]].concat());
     assert_eq!(one.line(), "there");
-    assert_eq!(fixture.ok(&["member", "/group"]).out, "one\t10.0.0.1:80\n");
-    let json = fixture.ok(&["member", "/group", "--json"]).out;
+    assert_eq!(fixture.ok(&["group", "/group"]).out, "one\t10.0.0.1:80\n");
+    let json = fixture.ok(&["group", "/group", "--json"]).out;
     assert_contains(&json, "\"id\":\"one\"");
     fixture
-        .roo(&["member", "/group", "one", "--", "true"])
+        .roo(&["group", "/group", "one", "--", "true"])
         .refused(1, "the node already exists");
-    let next = fixture.run(&["member", "/group", "one", "--wait", "--", "echo", "next"]);
+    let next = fixture.run(&["group", "/group", "one", "--wait", "--", "echo", "next"]);
     drop(one.stdin.take());
     assert_eq!(one.ended().code, Some(0));
     assert_eq!(next.line(), "next");
     assert_eq!(next.ended().code, Some(0));
-    assert_eq!(fixture.ok(&["member", "/group"]).out, "");
+    assert_eq!(fixture.ok(&["group", "/group"]).out, "");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `roo member`: registers this process in a group while a program runs, or lists a group's
+//! `roo group`: registers this process in a group while a program runs, or lists a group's
 //! members.
 
 use clap::Args;
@@ -16,9 +16,8 @@ use crate::signals::Signals;
 use crate::terminal;
 
 #[derive(Args, Debug)]
-pub struct MemberArguments {
+pub struct GroupArguments {
     /// Node of the group
-    #[arg(value_parser = parse_group)]
     path: String,
     /// Name of the member, without slashes
     #[arg(requires = "command")]
@@ -44,24 +43,12 @@ pub struct MemberArguments {
     connect: ConnectArguments,
 }
 
-/// Parses the group's path. Rejects the subcommands of `etcdctl member` with a hint, and ours
-/// if an option precedes them.
-fn parse_group(word: &str) -> Result<String, &'static str> {
-    match word {
-        "list" | "add" | "remove" | "replace" | "update" | "promote" => Err(
-            "expected the path of a group; `roo status` lists the servers, and `roo member add`, \
-             `remove` and `replace` change them, with options after the subcommand",
-        ),
-        _ => Ok(word.to_owned()),
-    }
-}
-
 pub(super) async fn run(
-    arguments: MemberArguments,
+    arguments: GroupArguments,
     global_options: &ConnectArguments,
 ) -> Result<()> {
     if arguments.name.is_none() && !arguments.program.command.is_empty() {
-        let text = "member: no name given; write it after the path";
+        let text = "group: no name given; write it after the path";
         return Err(Failure::usage(text));
     }
     let connect = arguments.connect.clone().merge(global_options);
@@ -75,11 +62,11 @@ pub(super) async fn run(
 async fn run_as_member(
     client: &Client,
     name: &str,
-    arguments: &MemberArguments,
+    arguments: &GroupArguments,
     signals: &mut Signals,
 ) -> Result<()> {
     let path = &arguments.path;
-    let label = format!("member {} {}", path.escape_debug(), name.escape_debug());
+    let label = format!("group {} {}", path.escape_debug(), name.escape_debug());
     if name.is_empty() || name.contains('/') {
         let text = format!("{label}: the name must not be empty or contain a slash");
         return Err(Failure::failed(text));
@@ -106,7 +93,7 @@ async fn run_as_member(
     exit_with(program::exit_code(status))
 }
 
-async fn list(client: &Client, arguments: &MemberArguments) -> Result<()> {
+async fn list(client: &Client, arguments: &GroupArguments) -> Result<()> {
     let mut out = Output::new(arguments.json);
     for member in Group::new(client, &arguments.path).members().await? {
         let data = String::from_utf8_lossy(&member.data);
