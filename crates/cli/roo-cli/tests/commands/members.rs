@@ -214,3 +214,24 @@ fn a_host_with_another_name_joins_with_tls() {
         read(&cluster[3], "/data");
     }
 }
+
+#[test]
+fn clients_learn_the_addresses_of_all_servers_or_of_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &[]);
+    let mut list = Vec::from_iter((0..2).map(|at| cluster[at].line(cluster[at].role)));
+    let new = line(&cluster[2]);
+    for at in 0..3 {
+        let member = &mut cluster[at];
+        list.extend((at == 2).then(|| new.clone()));
+        member.create_data_dir().unwrap();
+        member.list.clone_from(&list);
+        member.launch(&[]).unwrap();
+    }
+    write(&cluster[0], "/started");
+    run(&cluster[0], &format!("member add {new}")).assert_code(0);
+    for at in 0..3 {
+        let published = read(&cluster[at], "/zookeeper/config");
+        assert!(published.contains("server.3=") && !published.contains(';'), "{published}");
+    }
+}

@@ -82,6 +82,13 @@ impl Ensemble {
     pub fn client_text(&self) -> String {
         let mut ensemble = self.clone();
         ensemble.outdated = Outdated::default();
+        // Compat: C-355 Curator only uses the servers whose client addresses are listed, if any are.
+        let mut members = self.members.values();
+        if members.any(|it| it.client.is_none() && it.secure_client.is_none()) {
+            for member in ensemble.members.values_mut() {
+                (member.client, member.secure_client) = (None, None);
+            }
+        }
         let members = ensemble.members.values_mut();
         for address in members.flat_map(|member| &mut member.addresses) {
             address.election_port.get_or_insert(0);
