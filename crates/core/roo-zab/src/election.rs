@@ -326,6 +326,9 @@ impl Election {
     /// changed, or whether this server is cut off.
     fn improve_vote(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
         server.update_connectivity();
+        if self.may_start_new_ensemble(server) {
+            server.log.recovering = None;
+        }
         let votes = self.looking_votes().chain([own_vote(server)]);
         let best = votes.filter(|vote| self.is_better(*vote, server)).max();
         if let Some(best) = best {

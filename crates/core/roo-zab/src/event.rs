@@ -47,6 +47,8 @@ pub enum Event {
     /// The connection to a peer's election port is closed, and retrying hasn't worked yet. This
     /// server won't vote for the peer until it's reachable again.
     Unreachable { peer: ServerId },
+    /// A peer is running, but it has refused this server, or this server has refused it.
+    Refused { peer: ServerId },
     /// An election message has arrived.
     Notified {
         /// The sender.

@@ -47,6 +47,8 @@ pub(crate) struct Server {
     pub(crate) epoch_token: u64,
     /// When this server started.
     pub(crate) started_at: Time,
+    /// Whether there has been an [`crate::Event::Refused`] about a voter.
+    pub(crate) has_refusal: bool,
     /// For each other voter, a committed zxid that it's known to have had on disk. Notifications
     /// repeat it to that voter, which can then detect that its disk was rolled back.
     pub(crate) witnessed: WitnessedZxids,

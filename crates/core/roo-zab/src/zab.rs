@@ -90,6 +90,7 @@ impl Zab {
                 vote_round: 0,
                 epoch_token: recovered.epoch_token,
                 started_at: now,
+                has_refusal: false,
                 last_recorded_progress: (recovered.commit_mark, now),
                 witnessed: recovered.witnessed,
                 role: Role::Looking,
@@ -227,6 +228,7 @@ impl Zab {
     fn dispatch(&mut self, event: Event, effects: &mut Vec<Effect>) -> NextRole {
         match event {
             Event::Reachable { peer, connect_ms } => self.on_reachable(peer, connect_ms, effects),
+            Event::Refused { peer } => self.on_refused(peer),
             Event::Unreachable { peer } => self.on_unreachable(peer, effects),
             Event::Notified { from, notification } => {
                 return self.on_notified(from, notification, effects);
@@ -294,6 +296,10 @@ impl Zab {
             }
         }
         NextRole::Stay
+    }
+
+    fn on_refused(&mut self, peer: ServerId) {
+        self.server.has_refusal |= self.server.membership.is_voter(peer);
     }
 
     /// Handles a request that only a leader can fulfil.

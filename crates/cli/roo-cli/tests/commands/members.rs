@@ -232,6 +232,48 @@ fn clients_learn_the_addresses_of_all_servers_or_of_none() {
     run(&cluster[0], &format!("member add {new}")).assert_code(0);
     for at in 0..3 {
         let published = read(&cluster[at], "/zookeeper/config");
-        assert!(published.contains("server.3=") && !published.contains(';'), "{published}");
+        assert!(
+            published.contains("server.3=") && !published.contains(';'),
+            "{published}"
+        );
     }
+}
+
+#[test]
+fn a_server_that_is_a_quorum_by_itself_starts_first_but_never_over_the_others_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let weights = [
+        "group.1=1:2:3",
+        "weight.1=10",
+        "weight.2=1",
+        "weight.3=1",
+        "tickTime=500",
+        "initLimit=3000",
+    ];
+    let mut cluster = prepare(dir.path(), &weights);
+    for at in 0..3 {
+        launch(&mut cluster, &[at], &[0, 1, 2]);
+        write(&cluster[at], &format!("/{at}"));
+    }
+    read(&cluster[1], "/2");
+    cluster[2].kill().unwrap();
+    cluster[0].kill().unwrap();
+    cluster[0].wipe().unwrap();
+    // With a secret that the other one lacks, it can't learn anything, and must not assume the best.
+    let secret = cluster[0].data_dir().join("roo.secret");
+    fs::write(&secret, "s".repeat(64)).unwrap();
+    fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    for is_refused in [true, false] {
+        cluster[0].restart().unwrap();
+        await_true("the emptied server waits", || {
+            cluster[0].output_since_restart().contains("no leader for")
+        });
+        if is_refused {
+            cluster[0].kill().unwrap();
+            fs::remove_dir_all(cluster[0].data_dir()).unwrap();
+            cluster[0].create_data_dir().unwrap();
+        }
+    }
+    cluster[2].restart().unwrap();
+    read(&cluster[0], "/1");
 }

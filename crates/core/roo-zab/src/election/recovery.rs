@@ -10,7 +10,7 @@
 use alloc::collections::BTreeSet;
 
 use roo_proto::ids::ServerId;
-use roo_proto::recovery::Position;
+use roo_proto::recovery::{Position, Recovering};
 
 use super::tally::{Ballot, LatestVote};
 use super::{Election, own_vote};
@@ -19,7 +19,7 @@ use crate::message::{Notification, PeerState, Vote};
 use crate::quorum::weight;
 use crate::server::Server;
 
-/// How long a forced server waits for voters that it can't reach, in ticks. It only matters
+/// How long a forced or new server waits for voters that it can't reach, in ticks. It only matters
 /// right after a start, when they may be starting, too.
 const RESTART_TICKS: u64 = 2;
 
@@ -78,6 +78,37 @@ impl Election {
             !self.tally.latest_votes.contains_key(id) && !self.tally.former_voters.contains_key(id)
         });
         others.into_iter()
+    }
+
+    /// Whether this empty server may assume that it's new, as with the file `initialize`: it's a quorum by
+    /// itself, and every other voter is empty or can't be reached.
+    ///
+    /// Such a server commits without the others, so they never protected its writes from the loss of its
+    /// disk. Deployments rely on it to start first, and only create the others once it serves.
+    pub(super) fn may_start_new_ensemble(&self, server: &Server) -> bool {
+        let running_ms = server.now.millis_since(server.started_at);
+        let is_empty = |id| match self.tally.latest_votes.get(&id) {
+            Some(it) => {
+                it.vote
+                    .position()
+                    .max(it.highest_known_position.unwrap_or_default())
+                    == Position::default()
+            }
+            None => server.connectivity.is_absent(id),
+        };
+        server.recovering() == Some(Recovering::EMPTY)
+            && server.log.position() == Position::default()
+            && server.membership.is_sole_voter()
+            && running_ms
+                >= server
+                    .ticks_ms(RESTART_TICKS)
+                    .max(server.config.sole_voter_wait_ms)
+            && !server.has_refusal
+            && server.membership.other_voters().into_iter().all(is_empty)
+            && server
+                .connectivity
+                .positions()
+                .all(|(_, it)| it == Position::default())
     }
 
     /// The other voters that are recovering, each with its highest known position.

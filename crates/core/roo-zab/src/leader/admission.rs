@@ -65,6 +65,8 @@ impl Leader {
         let is_no_rival = |other: &LearnerLink| has_answered(other) || is_waiting(other);
         self.is_confirmed(round, server)
             && (learner.recovery_status != RecoveryStatus::MayHavePromised
+                // A rival would need the promise of a leader that is a quorum by itself.
+                || server.membership.is_sole_voter()
                 || self.has_all_voters(server, is_no_rival))
     }
 }

@@ -130,25 +130,20 @@ fn warning_text(
     let are_all_empty = |waiting: &Waiting| {
         waiting.highest_known_zxid.is_none() && waiting.recovering.len() >= present
     };
-    if own_data == OwnData::New
-        && present < all
-        && present >= needed
-        && waiting.is_none_or(are_all_empty)
-    {
+    if own_data == OwnData::New && present < all && waiting.is_none_or(are_all_empty) {
         format!(
             "no leader for {seconds} s: the first start needs all {all} voting servers; start {} \
-             (an empty server waits for all of them, because one may have the data. Only if this \
-             ensemble has never held data, you can start it without {}: create a file `initialize` \
-             in the data directory of each server that runs, and restart them)",
+             (an empty server waits for all of them, because one may have the data. On Kubernetes, \
+             create the StatefulSet with podManagementPolicy: Parallel, and its headless Service with \
+             publishNotReadyAddresses: true. Only if this ensemble has never held data, a majority can \
+             start it: create a file `initialize` in their data directories, and restart them)",
             missing.join(", "),
-            if missing.len() == 1 { "it" } else { "them" }
         )
     } else if let Some(waiting) = waiting {
         format!("no leader for {seconds} s: {waiting}")
     } else if present < needed {
         let needed = match own_data {
-            OwnData::New => "all are needed for the first start".to_owned(),
-            OwnData::Recovering => {
+            OwnData::New | OwnData::Recovering => {
                 format!("but an election needs {needed} with intact data, or all {all}")
             }
             OwnData::Intact => format!("{needed} are needed"),
@@ -194,9 +189,7 @@ mod tests {
             "no leader for 3 s: 1 of 3 voting servers reachable, 2 are needed; start 2, 3 or \
              check why they are unreachable"
         );
-        assert!(
-            one(OwnData::New).contains("all are needed for the first start; start 2, 3 or check")
-        );
+        assert!(one(OwnData::New).contains("podManagementPolicy: Parallel"));
         let two = |own| warning_text(&voters, &reached(&[1, 3]), own, None, 3_100);
         assert!(two(OwnData::Intact).contains("although 2 of 3"));
         let first = "no leader for 3 s: the first start needs all 3 voting servers; start 2 (";

@@ -243,8 +243,10 @@ fn rejoin_an_earlier_leader(list: &str) {
     }
     let _others = start("earlier");
     // Copies don't start without the third voter, unless an operator insists.
-    let config = dir.path().join("earlier/2/zoo.cfg");
-    output_of(roo().args(["recover", "--accept-data-loss"]).arg(config)).unwrap();
+    if !list.contains("observer") {
+        let config = dir.path().join("earlier/2/zoo.cfg");
+        output_of(roo().args(["recover", "--accept-data-loss"]).arg(config)).unwrap();
+    }
     let server = Server::of(&one);
     serves(&server);
     assert!(has(&server, "/a") && !has(&server, "/b"));
