@@ -132,7 +132,7 @@ fn image_variant(release: &Release, suffix: &str) -> Result<()> {
     );
     let listed = String::from_utf8(listed?.stdout)?;
     ensure!(
-        listed.trim() == "[zookeeper]",
+        listed.ends_with("\n[zookeeper]\n"),
         "the image's zkCli.sh answered: {listed}"
     );
     Ok(())

@@ -100,8 +100,19 @@ impl Shell {
     async fn connect(&mut self) -> Result<()> {
         let client = self.arguments.connect().await?;
         self.events.forward_session(&client);
+        if self.has_zkcli_banner()
+            && self.print_watches
+            && let Some(text) = events::text(&events::Event::Session(client.state()))
+        {
+            self.out.line(text)?;
+        }
         self.client = Some(client);
         Ok(())
+    }
+
+    /// Whether to report a new connection as zkCli.sh does. Health checks look for those lines.
+    const fn has_zkcli_banner(&self) -> bool {
+        matches!(self.parsing, Parsing::Lenient) && !self.out.json
     }
 
     /// The client, or an error if there is no session.

@@ -13,6 +13,7 @@ use roo_store::data_dir::read_my_id;
 use roo_store::disk::OsDisk;
 use roo_store::error::StoreError;
 
+pub use self::java_flags::{JAVA_PREFIX_VARS, JAVA_SUFFIX_VAR, split_quoted};
 use super::audit::{self, AuditSettings};
 use super::auth::AuthSettings;
 use super::backup::BackupSettings;

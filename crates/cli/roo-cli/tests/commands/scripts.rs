@@ -63,7 +63,7 @@ fn cleanup_keeps_the_newest_snapshots_of_a_running_server() {
 }
 
 #[test]
-fn zkcli_logs_in_with_the_jaas_file_in_jvmflags() {
+fn zkcli_logs_in_with_the_jaas_file_in_any_variable_that_java_gets() {
     let dir =
         configured("authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
@@ -80,6 +80,19 @@ fn zkcli_logs_in_with_the_jaas_file_in_jvmflags() {
         &format!("-server {} whoami", server.address),
     ))
     .assert_out("sasl: ann");
+    fs::remove_file(dir.path().join("java.env")).unwrap();
+    let flag = format!(
+        "-Djava.security.auth.login.config='{}/jaas'",
+        dir.path().display()
+    );
+    for name in ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"] {
+        let mut whoami = script(
+            dir.path(),
+            "zkCli.sh",
+            &format!("-server {} whoami", server.address),
+        );
+        Output::of(whoami.env(name, &flag)).assert_out("sasl: ann");
+    }
 }
 
 #[test]

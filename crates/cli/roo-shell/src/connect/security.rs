@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use roo_client::{Login, Options};
 use roo_config::jaas_location;
+use roo_config::parse::{JAVA_PREFIX_VARS, JAVA_SUFFIX_VAR, split_quoted};
 use roo_sasl::jaas::JaasFile;
 use roo_tls::{ClientAuth, ClientTls, PasswordSource, SslKeys, StoreKeys, TlsSettings};
 
@@ -38,7 +39,7 @@ pub(crate) const VARIABLES: [(&str, &str); 10] = [
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Security")]
 pub struct SecurityArguments {
-    /// Whether this is `zkCli.sh`, which also reads `JVMFLAGS`.
+    /// Whether this is `zkCli.sh`, which also reads `JVMFLAGS` and Java's own variables.
     #[arg(skip)]
     pub is_zkcli: bool,
     /// Connect with TLS, and verify the server's certificate [default: $ROO_TLS]
@@ -173,9 +174,12 @@ impl SecurityArguments {
 
     fn settings(&self, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
-        let shared_flags = variable(SHARED_JAVA_FLAGS).filter(|_| self.is_zkcli);
-        for flags in variable(JAVA_FLAGS).iter().chain(&shared_flags) {
-            settings.read_java_flags(flags)?;
+        let names =
+            JAVA_PREFIX_VARS
+                .into_iter()
+                .chain([JAVA_FLAGS, SHARED_JAVA_FLAGS, JAVA_SUFFIX_VAR]);
+        for name in names.filter(|it| self.is_zkcli || *it == JAVA_FLAGS) {
+            settings.read_java_flags(name, &variable(name).unwrap_or_default())?;
         }
         let file = variable(CONFIGURATION_VARIABLE).map(PathBuf::from);
         if let Some(file) = self.client_configuration.clone().or(file) {
@@ -255,12 +259,19 @@ const JAVA_PREFIX: &str = "zookeeper.";
 const JAAS: &str = "java.security.auth.login.config";
 
 impl Settings {
-    fn read_java_flags(&mut self, flags: &str) -> Result<(), Failure> {
-        // As in zkCli.sh, quotes in the variable are ordinary characters.
-        for word in flags.split_ascii_whitespace() {
+    fn read_java_flags(&mut self, name: &str, flags: &str) -> Result<(), Failure> {
+        let words = match name {
+            // As in zkCli.sh, quotes in these variables are ordinary characters.
+            JAVA_FLAGS | SHARED_JAVA_FLAGS => {
+                flags.split_ascii_whitespace().map(Into::into).collect()
+            }
+            _ => split_quoted(flags)
+                .ok_or_else(|| Failure::usage(format!("{name}: a quote isn't closed")))?,
+        };
+        for word in words {
             if word.starts_with(['"', '\'']) && word.contains("-D") {
                 let problem = "Java doesn't accept a flag that begins with a quote; remove it";
-                return Err(Failure::usage(format!("{JAVA_FLAGS}: {problem}")));
+                return Err(Failure::usage(format!("{name}: {problem}")));
             }
             let Some((key, value)) = word.strip_prefix("-D").and_then(|it| it.split_once('='))
             else {
@@ -268,7 +279,7 @@ impl Settings {
             };
             self.properties.insert(key.to_owned(), value.to_owned());
             if key.starts_with(JAVA_PREFIX) || key == JAAS {
-                self.set(key, value, &JAVA_FLAGS)?;
+                self.set(key, value, &name)?;
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 //! because clap cannot parse zkCli's options. Clap only provides their `--help` and completion.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use clap::{Args, Command};
 use roo_units::parse_duration;
@@ -14,6 +15,9 @@ use super::{Flow, Parsing, Shell, interactive, table};
 use crate::connect::{ConnectArguments, SecurityArguments, block_on};
 use crate::failure::{Exit, Failure, Result, exit_with};
 use crate::output::Output;
+
+/// zkCli's default for `-timeout`, which also limits `-waitforconnection`.
+const ZKCLI_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -298,7 +302,7 @@ fn invalid(failure: Failure) -> Request {
 
 /// Parses the arguments of `shell`: our options and zkCli's, optionally followed by a command.
 fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Option<Request> {
-    let mut parsing = Parsing::Checked;
+    let (mut parsing, mut should_wait, mut command) = (Parsing::Checked, false, None);
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
         let option = match word.as_str() {
@@ -312,20 +316,18 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
                 connect.security.is_zkcli = true;
                 continue;
             }
-            // We always wait for the connection.
-            "-waitforconnection" => continue,
+            "-waitforconnection" => {
+                should_wait = true;
+                continue;
+            }
             "-r" => "--read-only",
             "-server" => "--server",
             "-timeout" => "--session-timeout",
             "-client-configuration" => "--client-configuration",
             option if option.starts_with('-') => option,
             _ => {
-                let command = std::iter::once(word).chain(rest).cloned().collect();
-                return Some(Request {
-                    connect,
-                    json,
-                    mode: Mode::Shell(Some(command), parsing),
-                });
+                command = Some(std::iter::once(word).chain(rest).cloned().collect());
+                break;
             }
         };
         match parse_connect_option(&mut connect, option, &mut rest, true) {
@@ -334,10 +336,15 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
             Err(failure) => return Some(invalid(failure)),
         }
     }
+    if should_wait {
+        connect
+            .connect_timeout
+            .get_or_insert(connect.session_timeout.unwrap_or(ZKCLI_TIMEOUT));
+    }
     Some(Request {
         connect,
         json,
-        mode: Mode::Shell(None, parsing),
+        mode: Mode::Shell(command, parsing),
     })
 }
 
@@ -447,6 +454,10 @@ impl Shell {
         &mut self,
         work: impl AsyncFnOnce(&mut Self) -> Result<Flow>,
     ) -> Result<()> {
+        if self.has_zkcli_banner() {
+            self.out
+                .line(format!("Connecting to {}", self.arguments.servers()))?;
+        }
         let result = match self.connect().await {
             Ok(()) => self.unless_interrupted(work).await,
             Err(failure) => Err(self.out.format_failure(failure)),
@@ -514,7 +525,7 @@ mod tests {
     fn the_shell_accepts_the_arguments_of_zkcli() {
         let request = read("shell -server h:1/app -timeout 5000 -r ls -s /").unwrap();
         assert_eq!(request.connect.server.as_deref(), Some("h:1/app"));
-        let five = std::time::Duration::from_secs(5);
+        let five = Duration::from_secs(5);
         assert_eq!(request.connect.session_timeout, Some(five));
         assert!(request.connect.read_only);
         assert!(matches!(request.mode, Mode::Shell(Some(words), _) if words == ["ls", "-s", "/"]));
@@ -537,6 +548,21 @@ mod tests {
             "-s",
         ] {
             assert!(read(line).is_none(), "{line}");
+        }
+    }
+
+    #[test]
+    fn zkcli_waits_for_the_connection_as_long_as_its_timeout_says() {
+        for (line, seconds) in [
+            ("shell -waitforconnection -timeout 90000 ls /", Some(90)),
+            ("shell -waitforconnection", Some(30)),
+            ("shell -timeout 90000 ls /", None),
+        ] {
+            let request = recognise(&Vec::from_iter(line.split(' ').map(str::to_owned))).unwrap();
+            assert_eq!(
+                request.connect.connect_timeout,
+                seconds.map(Duration::from_secs)
+            );
         }
     }
 }

@@ -159,7 +159,7 @@ impl Events {
 }
 
 /// Formats an event like Java's `WatchedEvent`, with the lines that zkCli adds.
-fn text(event: &Event) -> Option<String> {
+pub(super) fn text(event: &Event) -> Option<String> {
     let (state, kind, path, zxid) = match event {
         Event::Changed(change) => (
             "SyncConnected",

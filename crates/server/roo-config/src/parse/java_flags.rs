@@ -14,8 +14,8 @@ use crate::table::Status;
 use crate::{ConfigError, keys};
 
 /// Variables that Java reads before and after its command line. They may contain quotes.
-const JAVA_PREFIX_VARS: [&str; 2] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
-const JAVA_SUFFIX_VAR: &str = "_JAVA_OPTIONS";
+pub const JAVA_PREFIX_VARS: [&str; 2] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
+pub const JAVA_SUFFIX_VAR: &str = "_JAVA_OPTIONS";
 /// Variables that Apache's `zkServer.sh` puts on the command line.
 const APACHE_VARS: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 /// The heap size in MiB for Apache's scripts and for Bitnami's, unless a flag sets another one.
@@ -410,7 +410,8 @@ fn are_jvm_options(words: &[&str]) -> bool {
 }
 
 /// Splits one of Java's own variables as Java does; `None` if a quote isn't closed.
-fn split_quoted(text: &str) -> Option<Vec<String>> {
+#[must_use]
+pub fn split_quoted(text: &str) -> Option<Vec<String>> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     for c in text.chars() {
         match quote {

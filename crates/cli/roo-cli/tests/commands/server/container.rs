@@ -43,7 +43,9 @@ fn a_container_needs_only_variables_and_answers_to_the_names_of_apaches_scripts(
     command
         .arg0("zkCli.sh")
         .args(["-server", &server.address.to_string(), "ls", "/"]);
-    Output::of(&mut command).assert_out("[zookeeper]");
+    Output::of(&mut command)
+        .assert_out("Connecting to 127.0.0.1")
+        .assert_out("state:SyncConnected type:None path:null zxid: -1\n[zookeeper]");
     assert_eq!(server.stop().code, Some(0));
     let output = status();
     output.assert_code(1).assert_err("Connection refused");
