@@ -671,6 +671,7 @@ impl Starter {
             metrics: ReplicaMetrics::new(&self.shared),
             backlog: Backlog::new(self.config.memory.storage_queue),
             started: Instant::now(),
+            session_gate: key_exchange::SessionGate::default(),
         };
         spawn("replica", move || {
             let _guard = ExitOnPanic("replica");

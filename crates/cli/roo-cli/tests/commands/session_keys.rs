@@ -2,11 +2,11 @@
 
 use roo_proto::connect::session_password;
 use roo_proto::ids::SessionId;
-use roo_testkit::cluster::Member;
+use roo_testkit::cluster::{Cluster, Member};
 use roo_testkit::wait::{LONG_TIMEOUT_MS, Wait};
 use roo_testkit::wire::{Client, ConnectRequest};
 
-use crate::support::process::cluster;
+use crate::support::process::{cluster, kind};
 
 fn is_guessable(client: &Client) -> bool {
     client.resumption().password[..] == session_password(SessionId(client.session))
@@ -66,4 +66,31 @@ fn members_share_a_key_without_a_setting_and_can_give_it_up() {
             .closed
     );
     resume(&mut client, &servers[0]);
+}
+
+#[test]
+fn the_very_first_sessions_of_a_new_ensemble_have_secret_passwords() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut servers = Cluster::builder(dir.path())
+        .servers(kind(), 3)
+        .prepare()
+        .unwrap();
+    servers.launch(&[]).unwrap();
+    for at in 0..3 {
+        let first = await_response(&servers[at], &ConnectRequest::default(), |_| true);
+        assert!(!is_guessable(&first));
+    }
+}
+
+#[test]
+fn passwords_are_also_secret_if_the_servers_start_one_after_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let weights = ["group.1=1:2:3", "weight.1=10", "weight.2=1", "weight.3=1"];
+    let builder = Cluster::builder(dir.path()).servers(kind(), 3);
+    let mut servers = builder.settings(&weights).prepare().unwrap();
+    for at in 0..3 {
+        servers[at].launch(&[]).unwrap();
+        let first = await_response(&servers[at], &ConnectRequest::default(), |_| true);
+        assert!(!is_guessable(&first), "{at}");
+    }
 }

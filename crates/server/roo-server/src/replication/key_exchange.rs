@@ -15,13 +15,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use roo_base::thread::spawn;
 use roo_peer::PeerLinks;
-use roo_proto::ids::{ServerId, Time};
-use roo_replica::Role;
+use roo_proto::ids::{ServerId, SessionId, Time};
+use roo_replica::event::{ConnId, Connect, Event};
+use roo_replica::{Replica, Role};
 use roo_store::disk::Disk;
 use roo_store::small_file;
 use roo_zab::PeerKind;
 
 use crate::shared::Shared;
+use crate::shared::inbox::Input;
 
 /// The query for another server's keys. The response is a JSON array.
 pub(super) const QUERY: &[u8] = b"session keys";
@@ -32,7 +34,7 @@ const MAX_FILE_BYTES: usize = 4096;
 /// For this long after an election, a server that has a key asks for more.
 const EXCHANGE_MS: u64 = 5_000;
 /// The shortest and the longest pause between two rounds.
-const PAUSE_MS: (u64, u64) = (50, 1_000);
+const PAUSE_MS: (u64, u64) = (10, 1_000);
 
 /// Reads this server's keys. If the file is damaged, they come from the other servers again.
 pub(crate) fn load(disk: &dyn Disk, data_dir: &Path) -> Vec<String> {
@@ -77,6 +79,90 @@ pub(crate) fn start(
     Ok(Some(handle))
 }
 
+/// Holds back requests for new sessions while the first key is on its way. A session keeps its password
+/// for life, and applications often start together with a new ensemble.
+#[derive(Default)]
+pub(crate) struct SessionGate {
+    /// Whether the replica gives secret passwords to new sessions.
+    pub(super) has_key: bool,
+    /// When the wait ends without a key. It's set once, so a failing exchange can't delay sessions again.
+    deadline: Option<Time>,
+    /// Limit: at most one for each connection.
+    held: Vec<(ConnId, Connect)>,
+}
+
+impl SessionGate {
+    /// Returns `event`, unless it must wait.
+    #[inline]
+    pub(super) fn pass(
+        &mut self,
+        event: Event,
+        replica: &Replica,
+        shared: &Shared,
+    ) -> Option<Event> {
+        match event {
+            Event::Connecting { conn, connect }
+                if connect.session == SessionId(0) && self.is_closed(replica, shared) =>
+            {
+                self.held.push((conn, connect));
+                return None;
+            }
+            Event::Disconnected { conn, .. } => self.held.retain(|(it, _)| *it != conn),
+            _ => {}
+        }
+        Some(event)
+    }
+
+    /// Puts the held requests in front of `batch` once the wait is over.
+    #[inline]
+    pub(super) fn release(&mut self, batch: &mut Vec<Input>, replica: &Replica, shared: &Shared) {
+        if !self.held.is_empty() && !self.is_closed(replica, shared) {
+            let held = std::mem::take(&mut self.held).into_iter();
+            batch.splice(
+                ..0,
+                held.map(|(conn, connect)| Input::Event(Event::Connecting { conn, connect })),
+            );
+        }
+    }
+
+    /// The longest time until the next call of [`Self::release`].
+    pub(super) const fn timeout(&self) -> Duration {
+        if self.held.is_empty() {
+            Duration::MAX
+        } else {
+            Duration::from_millis(PAUSE_MS.0)
+        }
+    }
+
+    fn is_closed(&mut self, replica: &Replica, shared: &Shared) -> bool {
+        if self.has_key || !matches!(replica.role(), Role::Leading { .. } | Role::Learning { .. }) {
+            return false;
+        }
+        let (config, now) = (Arc::clone(&shared.config.lock()), shared.clock.now());
+        let Some(member) = &config.ensemble else {
+            return false;
+        };
+        let mut others = other_members(shared, member.me, replica.role()).into_iter();
+        config.secret_session_passwords != Some(false)
+            && others.all(|id| shared.ensemble.is_rookeeper(id))
+            && now < *self.deadline.get_or_insert(Time(now.0 + EXCHANGE_MS))
+    }
+}
+
+/// The members that must agree to a key. A new ensemble that has started without some of them doesn't
+/// wait for those, because it has never had a server of Apache's.
+fn other_members(shared: &Shared, me: ServerId, role: Role) -> Vec<ServerId> {
+    let view = &shared.ensemble;
+    let is_first_epoch = matches!(
+        role,
+        Role::Leading { epoch: 1, .. } | Role::Learning { epoch: 1, .. }
+    );
+    let is_new = is_first_epoch && view.cluster_id.own().is_original;
+    let mut others: Vec<_> = view.active.lock().members.keys().copied().collect();
+    others.retain(|id| *id != me && (!is_new || view.kinds.lock().contains_key(id)));
+    others
+}
+
 struct Exchange {
     shared: Arc<Shared>,
     links: Arc<PeerLinks>,
@@ -96,8 +182,7 @@ impl Exchange {
         let (view, config) = (&shared.ensemble, Arc::clone(&shared.config.lock()));
         let (role, since): (Role, Time) = *view.role.lock();
         let age_ms = shared.clock.now().millis_since(since);
-        let mut others: Vec<_> = view.active.lock().members.keys().copied().collect();
-        others.retain(|id| *id != self.me);
+        let others = other_members(&shared, self.me, role);
         let has_apache = others
             .iter()
             .any(|id| view.kinds.lock().get(id) == Some(&PeerKind::Apache));

@@ -59,6 +59,7 @@ pub(crate) struct ReplicaLoop {
     pub backlog: Backlog<Permit>,
     /// When the loop started. The [`Outbox`] reads no clock, and is given the time since then.
     pub started: Instant,
+    pub session_gate: super::key_exchange::SessionGate,
 }
 
 /// Effects that are collected during an iteration of the loop, and then executed in batches.
@@ -140,7 +141,7 @@ impl ReplicaLoop {
                 Duration::from_millis(at.millis_since(now)).min(timeout)
             }),
         };
-        self.shared.inbox.take(wait, batch);
+        self.shared.inbox.take(wait.min(self.session_gate.timeout()), batch);
     }
 
     /// Passes the inputs to the replica. Breaks if the server must stop.
@@ -148,7 +149,9 @@ impl ReplicaLoop {
         let shared = Arc::clone(&self.shared);
         if let Some((secrets, for_new)) = shared.session_secrets.take_change() {
             self.replica.set_session_secrets(&secrets, for_new);
+            self.session_gate.has_key = for_new;
         }
+        self.session_gate.release(batch, &self.replica, &shared);
         let (inputs, began) = (batch.len(), Instant::now());
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
         let state = shared.state.read_any_time();
@@ -156,6 +159,9 @@ impl ReplicaLoop {
         for input in batch.drain(..) {
             match input {
                 Input::Event(event) => {
+                    let Some(event) = self.session_gate.pass(event, &self.replica, &shared) else {
+                        continue;
+                    };
                     let handle = |event| {
                         self.replica
                             .handle_in_batch(now, wall, &state, event, effects)
