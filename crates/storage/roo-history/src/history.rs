@@ -140,7 +140,11 @@ impl History {
     ///
     /// # Errors
     /// If a log is damaged, or a record is missing.
-    pub fn skip_used_sequences(&self, state: &mut State, end_ms: &mut i64) -> Result<(), StoreError> {
+    pub fn skip_used_sequences(
+        &self,
+        state: &mut State,
+        end_ms: &mut i64,
+    ) -> Result<(), StoreError> {
         let mut reader = self.records_after(state.last_zxid())?;
         while let Some(record) = reader.next_record()? {
             let (header, txn, _) = decode(&record)?;
@@ -150,7 +154,9 @@ impl History {
                 single => std::slice::from_ref(single),
             };
             for part in parts {
-                if let Txn::Create { node, .. } | Txn::CreateContainer(node) | Txn::CreateTtl { node, .. } = part
+                if let Txn::Create { node, .. }
+                | Txn::CreateContainer(node)
+                | Txn::CreateTtl { node, .. } = part
                     && let Some((parent, _)) = roo_proto::path::split(&node.path)
                 {
                     state.raise_sequence(parent, node.parent_cversion);
@@ -259,7 +265,9 @@ impl History {
 
     fn records_after(&self, zxid: Zxid) -> Result<LogReader, StoreError> {
         let disk = Arc::clone(&self.disk);
-        LogReader::after(disk, &self.logs, zxid, self.settings.max_record)
+        let reader = LogReader::after(disk, &self.logs, zxid, self.settings.max_record)?;
+        let is_live_copy = recovery::is_live_copy(self.disk.as_ref(), &self.snapshots);
+        Ok(reader.synced_up_to(is_live_copy.then_some(Zxid::ZERO)))
     }
 
     /// The name of `dir` in messages: the backup's URL, or else its path.

@@ -137,7 +137,7 @@ impl Layout {
     /// Fails if a directory looks unmounted, outdated or like another server's, so that a start would lose
     /// changes.
     // Compat: C-110 Apache's server treats an empty log directory as a log without records.
-    pub(crate) fn check(&self, meta: Option<&Meta>) -> Result<(), StoreError> {
+    pub(crate) fn check(&self, meta: Option<&Meta>, is_live_copy: bool) -> Result<(), StoreError> {
         let pair_id = self
             .pair_id
             .clone()
@@ -159,9 +159,11 @@ impl Layout {
             LogLocation::InDataDir => &self.data_root,
             LogLocation::At(path) => path,
         };
+        // The original of a live copy may be on this machine, and has newer logs.
+        let lacks_logs = !self.has_logs || (self.newer_log_dir.is_some() && !is_live_copy);
         // Without a snapshot, the directory is new or emptied, and can't serve outdated data. If there are
         // logs, `roo.state` shows whether they are complete.
-        if self.has_snapshots && (!self.has_logs || self.newer_log_dir.is_some()) {
+        if self.has_snapshots && lacks_logs {
             if meta.logs == self.location {
                 return Err(unmounted(
                     ("logs", &self.log_root),

@@ -24,11 +24,25 @@ use crate::file_name::{SnapshotFile, list_logs, list_snapshots};
 use crate::history::HistoryRecord;
 use crate::log::reader::{FileReader, LogWarning, Record};
 use crate::log::writer::LogOptions;
+use crate::metadata_file;
 use crate::replaced_files::ReplacedFiles;
 use crate::snapshot_file::looks_complete;
+use crate::state_file::StoredState;
 
 /// Maximum number of snapshots to try. Java: `FileSnap.findNValidSnapshots(100)`.
 const MAX_CANDIDATES: usize = 100;
+
+/// Whether the `version-2` at `dir` was copied while its server was running. A copy that overtakes the server
+/// reads padding, and then later records, so its newest log may end like a write that wasn't synced.
+#[must_use]
+pub fn is_live_copy(disk: &dyn Disk, dir: &Path) -> bool {
+    let found = StoredState::find(&metadata_file::reader(disk), dir)
+        .ok()
+        .flatten();
+    found.is_some_and(|(state, path)| {
+        !state.is_closed && disk.file_id(&path).is_ok_and(|it| it != state.file_id)
+    })
+}
 
 /// Builds a state from snapshots and records, which the store doesn't interpret. It begins with the
 /// state of a new server.

@@ -546,7 +546,8 @@ impl Disk for SimDisk {
         let state = self.state();
         let location = &state.location;
         let inode = state.names.get(path);
-        Ok(inode.map_or_else(|| location.clone(), |inode| format!("{location}:{inode}")))
+        let id = inode.map_or_else(|| path.display().to_string(), ToString::to_string);
+        Ok(format!("{location}:{id}"))
     }
 
     fn canonical(&self, path: &Path) -> io::Result<PathBuf> {

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use roo_proto::ids::Zxid;
 
 use super::record::{
-    END_OF_RECORD, Frame, RECORD_HEADER_LEN, RECORD_OVERHEAD, payload_zxid, unframe,
+    Frame, RECORD_HEADER_LEN, RECORD_OVERHEAD, describe, find_valid_record, payload_zxid, unframe,
 };
 use super::{FILE_HEADER_LEN, MAGIC, file_header};
 use crate::disk::{Disk, DiskFile, OpenMode, ReadAhead, SECTOR, read_full_at};
@@ -309,6 +309,11 @@ impl FileReader {
         })
     }
 
+    /// Lets the file end in a write of which only some sectors are there; see [`LogReader::synced_up_to`].
+    pub const fn allow_unsynced_end(&mut self) {
+        self.may_be_unsynced = true;
+    }
+
     /// How the records ended; `None` while there may be more.
     #[must_use]
     pub const fn ending(&self) -> Option<&FileEnd> {
@@ -470,29 +475,6 @@ fn last_nonzero(bytes: &[u8]) -> Option<usize> {
         end -= PAGE;
     }
     bytes[..end].iter().rposition(|&byte| byte != 0)
-}
-
-fn describe(invalid: Frame) -> String {
-    match invalid {
-        Frame::Incomplete { .. } => "a record runs past the end of the file".to_owned(),
-        Frame::Padding => "padding is followed by bytes that are not zero".to_owned(),
-        Frame::BadLength { len } => format!("unreasonable record length {len}"),
-        Frame::BadEnd { found, .. } => {
-            format!("a record ends with byte {found:#04x} instead of {END_OF_RECORD:#04x}")
-        }
-        Frame::BadChecksum { .. } => "a record's checksum doesn't match its content".to_owned(),
-        Frame::NoHeader { payload_len } | Frame::Record { payload_len, .. } => {
-            format!("a record of {payload_len} bytes is too short for a transaction header")
-        }
-    }
-}
-
-/// Finds the first valid record that begins after the first byte of `tail`.
-fn find_valid_record(tail: &[u8], max_payload: usize) -> Option<(usize, Zxid)> {
-    (1..tail.len()).find_map(|at| match unframe(&tail[at..], max_payload) {
-        Frame::Record { zxid, .. } => Some((at, zxid)),
-        _ => None,
-    })
 }
 
 /// A position between two records of a log that may still grow.

@@ -180,6 +180,30 @@ pub(crate) fn unframe(bytes: &[u8], max_payload: usize) -> Frame {
     }
 }
 
+/// What is wrong with a frame, for an error message.
+pub(super) fn describe(invalid: Frame) -> String {
+    match invalid {
+        Frame::Incomplete { .. } => "a record runs past the end of the file".to_owned(),
+        Frame::Padding => "padding is followed by bytes that are not zero".to_owned(),
+        Frame::BadLength { len } => format!("unreasonable record length {len}"),
+        Frame::BadEnd { found, .. } => {
+            format!("a record ends with byte {found:#04x} instead of {END_OF_RECORD:#04x}")
+        }
+        Frame::BadChecksum { .. } => "a record's checksum doesn't match its content".to_owned(),
+        Frame::NoHeader { payload_len } | Frame::Record { payload_len, .. } => {
+            format!("a record of {payload_len} bytes is too short for a transaction header")
+        }
+    }
+}
+
+/// Finds the first valid record that begins after the first byte of `tail`.
+pub(super) fn find_valid_record(tail: &[u8], max_payload: usize) -> Option<(usize, Zxid)> {
+    (1..tail.len()).find_map(|at| match unframe(&tail[at..], max_payload) {
+        Frame::Record { zxid, .. } => Some((at, zxid)),
+        _ => None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -92,7 +92,7 @@ impl<'a> Startup<'a> {
         settings: &'a Settings,
         mut plan: StartPlan,
     ) -> Self {
-        let has_state = plan.state.is_some();
+        let (has_state, is_live_copy) = (plan.state.is_some(), plan.is_live_copy());
         let mut state = plan.state.take().unwrap_or_default();
         // A program that has adopted a later epoch here may have truncated the log. The old durable mark
         // would then report a loss that didn't happen.
@@ -114,7 +114,7 @@ impl<'a> Startup<'a> {
             dir,
             settings,
             has_state,
-            is_live_copy: plan.is_copy && !was_closed,
+            is_live_copy,
             was_closed,
             stored_mark: state.durable_mark,
             state,
@@ -140,6 +140,7 @@ impl<'a> Startup<'a> {
             commit_mark: defers_uncommitted.then_some(self.state.commit_mark),
             predecessors: self.state.predecessors.clone(),
             is_member,
+            is_live_copy: self.is_live_copy,
             predecessors_required_upto: self.predecessors_required_upto(),
         }
     }
@@ -172,13 +173,31 @@ impl<'a> Startup<'a> {
             || recovering.is_some_and(|it| it.cause >= Cause::Damage)
     }
 
+    /// The loss in `scan`, unless it's only where a live copy ends: the server has truncated a log after it
+    /// was copied.
+    fn damage<'s>(&self, scan: &'s Scan) -> Option<&'s Loss> {
+        let may_end_early = self.is_live_copy && !self.plan.is_state_replaced;
+        scan.loss
+            .as_ref()
+            .filter(|it| !(may_end_early && it.is_truncated))
+    }
+
+    /// How far the history of a copy's original is known to have reached.
+    fn original_last(&self, scan: &Scan) -> Zxid {
+        let reached = scan
+            .loss
+            .as_ref()
+            .map_or(scan.replayed.last, |it| it.reached);
+        reached.max(self.stored_mark)
+    }
+
     /// Collects the reasons not to trust the files, and computes the new content of `roo.state`.
     fn assess(&mut self, scan: &Scan, matches_digest: bool) -> Result<(), StoreError> {
         let last = scan.replayed.last;
         if self.state.health.recovering.is_none() {
             self.state.damaged_since = None;
         }
-        if let Some(loss) = &scan.loss {
+        if let Some(loss) = self.damage(scan) {
             let date = &self.settings.date;
             self.state.damaged_since.get_or_insert_with(|| date.clone());
             self.plan
@@ -301,11 +320,11 @@ impl<'a> Startup<'a> {
             };
             epochs.current = epochs.current.max(restored_epoch.min(epochs.accepted));
         }
-        if self.is_live_copy && last < self.stored_mark {
+        if self.is_live_copy && last < self.original_last(scan) {
             // The logs may have been copied before the current epoch began.
             epochs.current = epochs.current.min(last.epoch());
         }
-        let reached = scan.loss.as_ref().map_or(last, |loss| loss.reached);
+        let reached = self.damage(scan).map_or(last, |loss| loss.reached);
         let mut highest_known = Position {
             epoch: epochs.current,
             zxid: reached,
@@ -408,6 +427,8 @@ impl<'a> Startup<'a> {
         let (last, is_own) = (scan.replayed.last, self.has_state && !self.plan.is_copy);
         refuse_endless_repairs(&self.state.health, dir.root(), settings.now)?;
         self.prepare_files()?;
+        let original_last = self.plan.is_copy.then(|| self.original_last(scan));
+        let must_record = scan.loss.is_none() || self.damage(scan).is_some();
         let mut store = Store::new(
             self.disk,
             dir,
@@ -420,7 +441,7 @@ impl<'a> Startup<'a> {
         store.unverified_predecessors = std::mem::take(&mut scan.unverified_predecessors);
         let is_damaged = scan.loss.is_some() || !scan.rejected.is_empty();
         let kept = is_damaged
-            .then(|| quarantine(&mut store, disk, dir, settings, scan))
+            .then(|| quarantine(must_record.then_some(&mut store), disk, dir, settings, scan))
             .transpose()?;
         let snapshot = scan.snapshot.as_ref();
         let snapshot_path = snapshot.map(|file| file.path.as_path());
@@ -469,7 +490,7 @@ impl<'a> Startup<'a> {
                 .map(|(cause, error)| (*cause, error.problem()))
                 .collect(),
             repaired: self.plan.repaired,
-            original_last: self.plan.is_copy.then_some(self.stored_mark.max(last)),
+            original_last,
             moved_aside: kept,
         };
         Ok((store, opened))
@@ -523,14 +544,16 @@ pub(super) fn save_metadata(
 /// Records the damage in `roo.state`, and then moves the unusable files aside. The predecessors of
 /// the lost epochs stay until new records are appended, so that logs that are put back can be
 /// verified.
+///
+/// A live copy passes no `store`: with a new `roo.state`, its outdated log would look like damage after a crash.
 fn quarantine(
-    store: &mut Store,
+    store: Option<&mut Store>,
     disk: &dyn Disk,
     dir: &DataDir,
     settings: &Settings,
     scan: &mut Scan,
 ) -> Result<ReplacedFiles, StoreError> {
-    store.save()?;
+    store.map_or(Ok(()), Store::save)?;
     let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &settings.date)?;
     move_aside(disk, dir, settings, scan, &mut replaced)?;
     Ok(replaced)
@@ -596,5 +619,7 @@ fn move_aside(
     Ok(())
 }
 
+#[cfg(test)]
+mod live_copy_tests;
 #[cfg(test)]
 mod tests;

@@ -199,7 +199,9 @@ impl StartPlan {
         // A damaged file can't show which directories belong together. Refusing to start would keep a
         // member from repairing itself.
         if files.meta.is_ok()
-            && let Err(error) = files.layout.check(files.meta())
+            && let Err(error) = files
+                .layout
+                .check(files.meta(), plan.is_live_copy() && files.has_moved())
         {
             if let Some(before) = files.meta()
                 && files.layout.is_best_available(before)
@@ -283,6 +285,11 @@ impl StartPlan {
             let findings = &mut state.health.findings;
             findings.drain(..findings.len().saturating_sub(MAX_FINDINGS / 2));
         }
+    }
+
+    /// Whether the files may have been copied one by one while a server was writing them.
+    pub(super) fn is_live_copy(&self) -> bool {
+        self.is_copy && !self.state.as_ref().is_some_and(|it| it.is_closed)
     }
 
     /// Whether the directory is a copy with which no server has joined an ensemble yet.

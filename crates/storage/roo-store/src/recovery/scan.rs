@@ -27,6 +27,8 @@ pub(super) struct ExpectedLogs {
     pub(super) predecessors: Predecessors,
     /// Whether the server is and was a member of an ensemble.
     pub(super) is_member: bool,
+    /// See [`super::is_live_copy`].
+    pub(super) is_live_copy: bool,
     /// An epoch that begins at or before this zxid must have an entry in `predecessors`; otherwise
     /// the history is reported as unverified.
     pub(super) predecessors_required_upto: Zxid,
@@ -39,6 +41,8 @@ pub(super) struct Loss {
     pub(super) reached: Zxid,
     /// The log in which the valid records end, if something else follows them.
     pub(super) log: Option<PathBuf>,
+    /// Whether the next record is one that a leader has truncated.
+    pub(super) is_truncated: bool,
 }
 
 /// What the files contain.
@@ -61,6 +65,8 @@ pub(super) struct Scan {
     pub(super) unverified_predecessors: Vec<(u32, Zxid)>,
     /// Whether leaders may have truncated this history.
     is_truncatable: bool,
+    /// See [`Loss::is_truncated`].
+    is_truncated: bool,
     predecessors_required_upto: Zxid,
 }
 
@@ -96,7 +102,11 @@ pub(super) fn scan(
             settings.max_payload,
         )?;
         let ignores_mark = injected_bugs::has(Bug::RefusedReordering);
-        let mut reader = reader.synced_up_to(expected.durable_mark.filter(|_| !ignores_mark));
+        let synced = expected
+            .is_live_copy
+            .then_some(Zxid::ZERO)
+            .or(expected.durable_mark);
+        let mut reader = reader.synced_up_to(synced.filter(|_| !ignores_mark));
         let failure = scan.replay(
             &mut reader,
             apply_upto,
@@ -136,6 +146,7 @@ pub(super) fn scan(
         .map(|(file, error)| (file.zxid, error.clone()));
     let unusable = unusable.or_else(|| listing.find_proof_of_loss(last));
     reached = reached.max(unusable.as_ref().map_or(last, |(zxid, _)| *zxid));
+    let is_truncated = scan.is_truncated && unusable.is_none();
     let error = unusable.map(|(_, error)| error).or(failure);
     let error = error.or_else(|| (reached > last).then(|| scan.short_log_error(dir, reached)));
     let log = log.or_else(|| scan.torn_log());
@@ -143,6 +154,7 @@ pub(super) fn scan(
         error,
         reached,
         log,
+        is_truncated,
     });
     Ok(scan)
 }
@@ -221,13 +233,10 @@ impl Scan {
                 Err(error) if error.is_damage() => return Ok(Some(error)),
                 Err(error) => return Err(error),
             };
-            if let Some(error) =
-                self.truncated_record_error(record.zxid, record.file, record.offset)
-            {
+            let truncated = self.truncated_record_error(record.zxid, record.file, record.offset);
+            self.is_truncated = truncated.is_some();
+            if let Some(error) = truncated.or_else(|| self.gap_before(&record)) {
                 return Ok(Some(error));
-            }
-            if let Some(gap) = self.gap_before(&record) {
-                return Ok(Some(gap));
             }
             // Apache's server logs a request that it couldn't decode under the previous zxid. Apply
             // such a record at once, so that `unapplied` never has two records with one zxid.

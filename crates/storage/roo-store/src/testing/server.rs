@@ -134,7 +134,7 @@ impl Server {
         settings: Settings,
         applied: ZxidLoader,
     ) -> Result<Self, StoreError> {
-        Self::open(disk, settings, applied, false)
+        Self::open(disk, settings, applied, false, [ROOT; 2])
     }
 
     /// The start that `roo recover` performs.
@@ -142,17 +142,25 @@ impl Server {
         disk: &Arc<dyn Disk>,
         member: Option<ServerId>,
     ) -> Result<Self, StoreError> {
-        Self::open(disk, settings(member), ZxidLoader::default(), true)
+        Self::open(
+            disk,
+            settings(member),
+            ZxidLoader::default(),
+            true,
+            [ROOT; 2],
+        )
     }
 
-    fn open(
+    /// `roots` are `dataDir` and `dataLogDir`.
+    pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         settings: Settings,
         mut applied: ZxidLoader,
         is_forced: bool,
+        roots: [&str; 2],
     ) -> Result<Self, StoreError> {
-        let root = Path::new(ROOT);
-        let dir = DataDir::open(disk.as_ref(), root, root, true)?;
+        let [root, logs] = roots.map(Path::new);
+        let dir = DataDir::open(disk.as_ref(), root, logs, true)?;
         let inputs = PlanInputs {
             member: settings.member,
             random: [1, 2],

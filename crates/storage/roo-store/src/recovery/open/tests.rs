@@ -268,9 +268,18 @@ fn an_old_copy_of_a_log_brings_no_truncated_record_back() {
     server.adopt(3).unwrap();
     server.write(&zxids(3, 1..=2)).unwrap();
     overwrite(&disk, &path("log.200000006"), &old);
-    let server = Server::on(&disk, MEMBER);
-    assert_eq!(server.cause(), Some(Cause::Damage));
-    assert_eq!(server.store.last(), Zxid::new(2, 8));
+    // The same files result if the log was copied before the truncation, and the rest after it.
+    let copy = disk.after_kill();
+    copy.move_to("backup");
+    for (disk, cause) in [
+        (&disk, Cause::Damage),
+        (&copy, Cause::Copy),
+        (&copy, Cause::Copy),
+    ] {
+        let server = Server::on(disk, MEMBER);
+        assert_eq!(server.cause(), Some(cause));
+        assert_eq!(server.store.last(), Zxid::new(2, 8));
+    }
 }
 
 #[test]
