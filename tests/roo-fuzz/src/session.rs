@@ -176,6 +176,7 @@ impl Server {
                 Effect::Client(ClientEffect::Connected { conn, response }) => {
                     self.clients.connected(conn, &response);
                 }
+                Effect::Client(ClientEffect::ReplayAfter { .. }) => {}
                 Effect::Client(ClientEffect::Close { conn, why }) => self.clients.close(conn, why),
                 Effect::RollLog | Effect::TakeSnapshot => {}
                 effect => panic!("{effect:?} without an ensemble"),

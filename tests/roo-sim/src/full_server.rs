@@ -386,6 +386,7 @@ impl FullServer {
                 acts.push(Action::Greeted(conn, greeting));
                 connected(&mut self.conns, conn, &response, acts);
             }
+            Effect::Client(ClientEffect::ReplayAfter { .. }) => {}
             Effect::Client(ClientEffect::Close { conn, why }) => {
                 if why == CloseReason::LeaseLapsed {
                     acts.push(Action::Reached("lease lapsed"));

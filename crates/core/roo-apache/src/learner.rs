@@ -168,6 +168,7 @@ impl LearnerTranslator {
                     session,
                     valid,
                     after: self.last_proposed,
+                    notified_upto: None,
                 }));
                 return Ok(());
             }
@@ -341,8 +342,11 @@ impl LearnerTranslator {
                 encode_packet(PacketKind::Revalidate, NO_ZXID, Some(data.encode()), out);
             }
             ToLeader::Touched { sessions } => self.touched_sessions.extend(sessions),
-            // Apache's leaders neither grant leases nor compare digests.
-            ToLeader::Renew { .. } | ToLeader::Digest { .. } | ToLeader::DigestMismatch => {}
+            // Apache's leaders grant no leases, replay no events and compare no digests.
+            ToLeader::Renew { .. }
+            | ToLeader::WatchesEnded { .. }
+            | ToLeader::Digest { .. }
+            | ToLeader::DigestMismatch => {}
             ToLeader::ReadIndex { id } => {
                 let cxid = self.reads.register(id);
                 encode_request(root_request(self.reads.session, cxid, op_code::DELETE), out);

@@ -317,6 +317,7 @@ fn a_moved_session_begins_after_the_last_proposal() {
             session: SessionId(7),
             valid: true,
             after,
+            notified_upto: None,
         })
     };
     assert_eq!(pair.tell_learner(answer(Zxid::ZERO)), [answer(last)]);

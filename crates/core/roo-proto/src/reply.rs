@@ -18,6 +18,9 @@ pub const XID_PING: i32 = -2;
 pub const XID_AUTH: i32 = -4;
 /// The xid that clients use for setWatches, by convention.
 pub const XID_SET_WATCHES: i32 = -8;
+/// Like [`XID_SET_WATCHES`], from a client whose zxid also covers the events that it has received. It gets
+/// all later events. Other clients only take their zxid from replies.
+pub const XID_REPLAY_WATCHES: i32 = -808;
 
 /// Size of a reply header in bytes. Java: `ReplyHeader`.
 pub const HEADER_SIZE: usize = 16;

@@ -59,6 +59,9 @@ pub enum ClientEffect {
         /// The reply to the handshake.
         response: ConnectResponse,
     },
+    /// The earlier connections of this one's session got no watch events after `zxid`, so later ones can be
+    /// replayed. This precedes the answer to the handshake.
+    ReplayAfter { conn: ConnId, zxid: Zxid },
     /// Close a connection without an answer.
     Close {
         conn: ConnId,

@@ -82,6 +82,12 @@ pub enum Event {
     },
     /// An operator changes the members. A leader proposes the next step, if there is one.
     MemberChangeRequested(Box<roo_zab::MemberChange>),
+    /// A connection that is about to be closed gets no watch events after `zxid`.
+    WatchesEnded {
+        conn: ConnId,
+        session: SessionId,
+        zxid: Zxid,
+    },
     /// A connection was closed. Its session continues.
     Disconnected {
         conn: ConnId,

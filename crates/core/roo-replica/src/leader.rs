@@ -123,9 +123,23 @@ impl Leader {
                 session,
                 timeout_ms,
             } => {
-                let (owner, origin) = (Owner::Learner(peer), Origin::Revalidation { link, peer });
+                let notified_upto = server
+                    .sessions
+                    .find(session)
+                    .and_then(|it| it.notified_upto);
+                let origin = Origin::Revalidation {
+                    link,
+                    peer,
+                    notified_upto,
+                };
+                let owner = Owner::Learner(peer);
                 self.proposer
                     .resume_session((session, timeout_ms), owner, origin, state, server);
+            }
+            ToLeader::WatchesEnded { session, zxid } => {
+                server
+                    .sessions
+                    .set_notified_upto(session, Owner::Learner(peer), zxid);
             }
             ToLeader::Renew { at } => self.on_renew(link, peer, at, server),
             ToLeader::Touched { sessions } => {

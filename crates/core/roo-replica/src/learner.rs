@@ -296,6 +296,7 @@ impl Learner {
                 session,
                 valid,
                 after,
+                notified_upto,
             } => {
                 let Some((waiting, changed_at)) = self.revalidating.pop(session) else {
                     return;
@@ -309,6 +310,7 @@ impl Learner {
                     // session. Accepting the client would give it a session that it no longer owns.
                     return server.close(waiting.conn, CloseReason::SessionMoved);
                 }
+                server.allow_replay(waiting.conn, notified_upto);
                 on_revalidated(waiting, valid, after, server);
             }
         }

@@ -56,6 +56,8 @@ pub enum ToLeader {
         /// The timeout negotiated with the client in ms.
         timeout_ms: i32,
     },
+    /// A session's connection has ended, and got no watch events after `zxid`.
+    WatchesEnded { session: SessionId, zxid: Zxid },
     /// The sessions whose clients have sent something since the last `Pong`, with their timeouts in
     /// ms. Sent before each `Pong`.
     Touched { sessions: Vec<(SessionId, i32)> },
@@ -105,6 +107,8 @@ pub enum ToLearner {
         /// The last zxid proposed before this answer. Transactions up to it belong to requests that
         /// the session sent through another server, even if the cxids match.
         after: Zxid,
+        /// From the `WatchesEnded` of the session's previous connection, if there was one.
+        notified_upto: Option<Zxid>,
     },
     /// The answer to `Renew`. The leader was still the leader after the request arrived.
     Renewed { at: Time },

@@ -375,6 +375,11 @@ impl Replica {
                     leader.change_members(&change, state, server);
                 }
             }
+            Event::WatchesEnded {
+                conn,
+                session,
+                zxid,
+            } => self.on_watches_ended(conn, session, zxid),
             Event::Disconnected { conn, session } => self.on_disconnected(conn, session),
             Event::Touched { session, at } => {
                 server.sessions.touch(at, session);
@@ -397,23 +402,7 @@ impl Replica {
                 }
             }
             Event::LogLimitsChanged(limits) => server.snapshotting.log_limits = limits,
-            Event::Zab(event) => {
-                if matches!(event, roo_zab::Event::SnapshotInstalled { .. }) {
-                    server.digests.on_installed();
-                    server.snapshotting.on_installed();
-                }
-                let is_pong = matches!(
-                    event,
-                    roo_zab::Event::Received {
-                        message: Message::Pong { .. },
-                        ..
-                    }
-                );
-                server.zab_event(event);
-                if is_pong && let RoleState::Leading(leader) = &mut self.role_state {
-                    leader.grant_leases(server);
-                }
-            }
+            Event::Zab(event) => self.on_zab_event(event),
             Event::FromLearner { link, message } => {
                 // If this server doesn't lead, Zab tells the learner so.
                 if let RoleState::Leading(leader) = &mut self.role_state {
@@ -421,6 +410,25 @@ impl Replica {
                 }
             }
             Event::FromLeader { link, message } => self.on_leader_message(link, message),
+        }
+    }
+
+    fn on_zab_event(&mut self, event: roo_zab::Event) {
+        let server = &mut self.server;
+        if matches!(event, roo_zab::Event::SnapshotInstalled { .. }) {
+            server.digests.on_installed();
+            server.snapshotting.on_installed();
+        }
+        let is_pong = matches!(
+            event,
+            roo_zab::Event::Received {
+                message: Message::Pong { .. },
+                ..
+            }
+        );
+        server.zab_event(event);
+        if is_pong && let RoleState::Leading(leader) = &mut self.role_state {
+            leader.grant_leases(server);
         }
     }
 

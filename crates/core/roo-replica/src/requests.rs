@@ -28,6 +28,7 @@ pub(crate) fn request_size(message: &ToLeader) -> usize {
         // The leader doesn't queue these, or has another limit for them.
         ToLeader::Renew { .. }
         | ToLeader::Touched { .. }
+        | ToLeader::WatchesEnded { .. }
         | ToLeader::Digest { .. }
         | ToLeader::DigestMismatch => 0,
     }

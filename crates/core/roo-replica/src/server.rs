@@ -56,7 +56,11 @@ pub(crate) enum Origin {
     /// A learner's request, and the memory that it takes here.
     Learner { peer: ServerId, bytes: usize },
     /// A session that a client resumes at a learner.
-    Revalidation { link: LinkId, peer: ServerId },
+    Revalidation {
+        link: LinkId,
+        peer: ServerId,
+        notified_upto: Option<Zxid>,
+    },
     /// No client of this server waits for it: either the server itself ended a session or deleted a
     /// node, or the request came through another server.
     Elsewhere,
@@ -271,6 +275,12 @@ impl Server {
     pub(crate) fn close(&mut self, conn: ConnId, why: CloseReason) {
         let close = ClientEffect::Close { conn, why };
         self.effects.push(Effect::Client(close));
+    }
+
+    /// See [`ClientEffect::ReplayAfter`].
+    pub(crate) fn allow_replay(&mut self, conn: ConnId, notified_upto: Option<Zxid>) {
+        let effect = notified_upto.map(|zxid| ClientEffect::ReplayAfter { conn, zxid });
+        self.effects.extend(effect.map(Effect::Client));
     }
 
     /// Detaches a session that has moved from its connection to this server, if it has one. That

@@ -51,6 +51,9 @@ pub struct TrackedSession {
     /// Whether [`Sessions::presume_active`] has returned the session since its client last sent
     /// something.
     is_presumed_active: bool,
+    /// The client has had no watch event after this zxid. Invariant: only set from the end of the session's
+    /// latest connection until the session is resumed.
+    pub(crate) notified_upto: Option<Zxid>,
 }
 
 /// How many ended sessions to remember. This must exceed the number of sessions that can end while
@@ -99,6 +102,7 @@ impl TrackedSession {
             since: Zxid::ZERO,
             local: false,
             is_presumed_active: false,
+            notified_upto: None,
         }
     }
 }
@@ -241,6 +245,20 @@ impl Sessions {
         }
     }
 
+    /// Records where the events of a session have ended, if `owner` has its latest connection. Returns
+    /// whether it has.
+    pub(crate) fn set_notified_upto(
+        &mut self,
+        session: SessionId,
+        owner: Owner,
+        zxid: Zxid,
+    ) -> bool {
+        let tracked = self.live.get_mut(&session);
+        let tracked =
+            tracked.filter(|it| [Some(owner), Some(Owner::Inherited)].contains(&it.owner));
+        tracked.map(|it| it.notified_upto = Some(zxid)).is_some()
+    }
+
     /// Removes all sessions.
     pub(crate) fn clear(&mut self) {
         self.live.clear();
@@ -254,7 +272,7 @@ impl Sessions {
         let expires_at = bucket(self.tick_ms, now, timeout_ms);
         if let Some(tracked) = self.live.get_mut(&session) {
             tracked.timeout_ms = timeout_ms;
-            tracked.owner = Some(owner);
+            (tracked.owner, tracked.notified_upto) = (Some(owner), None);
             // With a shorter timeout, the session may expire before its current bucket is due.
             if expires_at < tracked.bucket {
                 tracked.bucket = expires_at;

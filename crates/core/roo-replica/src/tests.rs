@@ -431,6 +431,7 @@ impl Server {
                 Effect::Client(ClientEffect::Connected { conn, response }) => {
                     self.clients.connected(conn, &response);
                 }
+                Effect::Client(ClientEffect::ReplayAfter { .. }) => {}
                 Effect::Client(ClientEffect::Close { conn, why }) => self.clients.close(conn, why),
                 Effect::Link(LinkEffect::Open { link, to }) => {
                     assert_eq!(to, LEADER);
@@ -490,6 +491,7 @@ impl Server {
             session: SESSION,
             valid: true,
             after,
+            notified_upto: None,
         });
         assert_eq!(self.clients.connected, [SESSION]);
     }

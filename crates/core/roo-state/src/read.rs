@@ -52,7 +52,8 @@ pub fn serve_set_watches(
     now: WallTime,
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    let mut registration = Registration::new(usize::MAX, now);
+    let mut registration =
+        Registration::new(usize::MAX, now).without_duplicates(xid, watches, reader.watcher);
     let code = loop {
         match registration.advance(state, watches, reader, request, out) {
             Ok(true) => {}

@@ -18,6 +18,7 @@ use core::hash::BuildHasher;
 
 use hashbrown::hash_map::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet, HashTable};
+use roo_proto::ids::Zxid;
 use roo_proto::path;
 use roo_proto::reply::EventType;
 
@@ -210,6 +211,8 @@ pub struct WatchTable {
     free: Vec<u32>,
     index: HashTable<u32>,
     by_watcher: HashMap<WatcherId, WatchedPaths>,
+    /// See [`WatchTable::set_notified_upto`].
+    notified_upto: HashMap<WatcherId, Option<Zxid>>,
     /// The limit for each watcher's memory in bytes, if any.
     max_bytes: Option<usize>,
     /// The last watcher that exceeded `max_bytes`, and the total number of watches refused since
@@ -526,9 +529,24 @@ impl WatchTable {
     /// Removes all watches of a watcher.
     pub fn remove_watcher(&mut self, watcher: WatcherId) {
         self.remove_some(watcher, usize::MAX);
+        self.notified_upto.remove(&watcher);
         if let Some(meters) = &mut self.meters {
             meters.remove_watcher(watcher);
         }
+    }
+
+    /// Records that the earlier connections of a watcher's session got no event after `zxid`; `None` if
+    /// that is unknown.
+    pub fn set_notified_upto(&mut self, watcher: WatcherId, zxid: Option<Zxid>) {
+        self.notified_upto.insert(watcher, zxid);
+    }
+
+    /// See [`Self::set_notified_upto`]. A new session has had no events.
+    pub(crate) fn notified_upto(&self, watcher: WatcherId) -> Option<Zxid> {
+        self.notified_upto
+            .get(&watcher)
+            .copied()
+            .unwrap_or(Some(Zxid::ZERO))
     }
 
     /// Whether there are no watches at all, so that events don't matter.

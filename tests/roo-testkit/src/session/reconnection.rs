@@ -23,7 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const SERVICE_WAIT: Wait = Wait::at_most(Duration::from_secs(120)).every_ms(3);
 
 const XID_EVENT: i32 = -1;
-const XID_SET_WATCHES: i32 = -8;
+/// With this xid, RooKeeper replays all events after the client's zxid.
+const XID_SET_WATCHES: i32 = -808;
 /// For a request that is sent before the watches are restored.
 const XID_EARLY: i32 = i32::MAX;
 

@@ -20,6 +20,7 @@ mod observe;
 mod old_files;
 mod output;
 mod quota;
+mod reconnections;
 mod repair;
 mod restored_readers;
 mod scripts;

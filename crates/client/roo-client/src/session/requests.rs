@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use roo_proto::ids::{SessionId, Time, Zxid};
-use roo_proto::reply::{XID_AUTH, XID_PING, XID_SET_WATCHES};
+use roo_proto::reply::{XID_AUTH, XID_PING, XID_REPLAY_WATCHES};
 use roo_proto::request::Request;
 
 use super::extensions::{Extensions, NextCall};
@@ -30,7 +30,7 @@ impl Session {
         let mut packets = Vec::new();
         for batch in self.watches.batches(self.events_received_upto.0) {
             packets.push((
-                frame(&Request::SetWatches(batch.watches), XID_SET_WATCHES),
+                frame(&Request::SetWatches(batch.watches), XID_REPLAY_WATCHES),
                 batch.gap_watchers,
             ));
         }
@@ -39,7 +39,7 @@ impl Session {
         for (frame, gap_watchers) in packets {
             let kind = RequestKind::SetWatches { gap_watchers };
             self.sent.push_back(Sent {
-                xid: XID_SET_WATCHES,
+                xid: XID_REPLAY_WATCHES,
                 kind,
             });
             self.send(now, frame, effects);

@@ -499,13 +499,18 @@ impl Replica {
                 self.release_request_bytes(peer, bytes);
                 None
             }
-            Origin::Revalidation { link, peer } => {
+            Origin::Revalidation {
+                link,
+                peer,
+                notified_upto,
+            } => {
                 self.release_request_bytes(peer, REQUEST_BYTES);
                 let (session, after) = (SessionId(header.client_id), header.zxid);
                 let answer = ToLearner::Revalidated {
                     session,
                     valid,
                     after,
+                    notified_upto,
                 };
                 self.server.send(link, PeerMessage::ToLearner(answer));
                 None

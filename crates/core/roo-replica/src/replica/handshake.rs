@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use roo_proto::ids::SessionId;
+use roo_proto::ids::{SessionId, Zxid};
 use roo_state::state::State;
 
 use super::Replica;
@@ -145,6 +145,7 @@ impl Replica {
             };
             return learner.enqueue_request(request, server);
         }
+        server.allow_replay(conn, tracked.and_then(|it| it.notified_upto));
         if is_global && let RoleState::Leading(Leader { proposer, .. }) = &mut self.role_state {
             let (owner, origin) = (Owner::Connection(conn), Origin::Handshake(handshake));
             if !proposer.resume_session((session, timeout_ms), owner, origin, state, server) {
@@ -160,6 +161,18 @@ impl Replica {
                 .attach(server.now, session, timeout_ms, owner);
         }
         server.answer_handshake(handshake, resumed);
+    }
+
+    /// The leader keeps this zxid, because every server asks it before it resumes a session.
+    pub(crate) fn on_watches_ended(&mut self, conn: ConnId, session: SessionId, zxid: Zxid) {
+        let server = &mut self.server;
+        if server
+            .sessions
+            .set_notified_upto(session, Owner::Connection(conn), zxid)
+            && let RoleState::Learning(learner) = &mut self.role_state
+        {
+            learner.enqueue_request(ToLeader::WatchesEnded { session, zxid }, server);
+        }
     }
 
     pub(crate) fn on_disconnected(&mut self, conn: ConnId, session: SessionId) {

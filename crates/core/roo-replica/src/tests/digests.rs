@@ -329,6 +329,7 @@ fn a_client_whose_own_session_reveals_a_mismatch_is_refused() {
         session: SESSION,
         valid: true,
         after: Zxid::ZERO,
+        notified_upto: None,
     });
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::NotServing)]);
 }

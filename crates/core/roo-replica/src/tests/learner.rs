@@ -9,6 +9,7 @@ fn valid(after: Zxid) -> ToLearner {
         session: SESSION,
         valid: true,
         after,
+        notified_upto: None,
     }
 }
 
@@ -153,6 +154,7 @@ fn requests(learner: &Server) -> Vec<&'static str> {
             | ToLeader::Renew { .. }
             | ToLeader::ReadIndex { .. }
             | ToLeader::Digest { .. }
+            | ToLeader::WatchesEnded { .. }
             | ToLeader::DigestMismatch => None,
         }
     };

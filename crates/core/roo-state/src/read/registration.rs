@@ -25,7 +25,7 @@ use super::{Reader, set_watches};
 use crate::acl_table::AclId;
 use crate::change_buffer::{Entry, Segment, Subtrees};
 use crate::state::State;
-use crate::watch::{Modes, WatchTable};
+use crate::watch::{Modes, WatchTable, WatcherId};
 
 /// The progress of one setWatches request, which may take several steps.
 #[derive(Debug)]
@@ -34,6 +34,9 @@ pub struct Registration {
     paths_per_step: usize,
     /// When the request began. Changes that had expired by then aren't replayed.
     began: WallTime,
+    /// Events up to this zxid aren't replayed, because the client may have them already; `None` if that
+    /// goes for all events.
+    notified_upto: Option<Zxid>,
     /// The number of persistent watches whose replay is complete.
     replayed: usize,
     /// The next change-buffer entry to replay for the current batch of persistent watches; `None`
@@ -60,6 +63,7 @@ impl Registration {
         Self {
             paths_per_step: step,
             began: now,
+            notified_upto: Some(Zxid::ZERO),
             replayed: 0,
             next_entry: None,
             backlog: 0,
@@ -70,6 +74,26 @@ impl Registration {
             has_gap: false,
             work: 0,
         }
+    }
+
+    /// Leaves out the events that an earlier connection may have delivered, unless the request's `xid` says
+    /// that the client's zxid covers them.
+    #[must_use]
+    pub fn without_duplicates(
+        mut self,
+        xid: i32,
+        watches: &WatchTable,
+        watcher: WatcherId,
+    ) -> Self {
+        if xid != reply::XID_REPLAY_WATCHES {
+            self.notified_upto = watches.notified_upto(watcher);
+        }
+        self
+    }
+
+    /// The zxid after which the replay begins.
+    fn start(&self, request: &SetWatches<'_>) -> Zxid {
+        Zxid(request.relative_zxid).max(self.notified_upto.unwrap_or_default())
     }
 
     /// Whether the caller should run the next step ahead of other clients' requests. A replay must
@@ -124,6 +148,7 @@ impl Registration {
         if self.replayed < persistent
             && state.change_buffer.is_enabled()
             && request.relative_zxid > 0
+            && self.notified_upto.is_some()
         {
             let modes = |modes| move |path| (Cow::as_ref(path), modes);
             let plain = request.persistent.iter().map(modes(Modes::PERSISTENT));
@@ -159,7 +184,7 @@ impl Registration {
         batch: &[(&str, Modes)],
         out: &mut Vec<u8>,
     ) -> bool {
-        let (buffer, client_zxid) = (&state.change_buffer, Zxid(request.relative_zxid));
+        let (buffer, client_zxid) = (&state.change_buffer, self.start(request));
         let is_continued = self.next_entry.is_some();
         let was_catching_up = core::mem::take(&mut self.is_catching_up);
         let mut number = self.next_entry.take().unwrap_or_else(|| {
@@ -210,7 +235,7 @@ impl Registration {
         (segment, from): (&Segment, u64),
         out: &mut Vec<u8>,
     ) -> Option<u64> {
-        let mut number = from.max(segment.number_after(Zxid(request.relative_zxid)));
+        let mut number = from.max(segment.number_after(self.start(request)));
         while let Some((entry, path)) = segment.entry(number) {
             if self.work > MAX_WORK_PER_STEP {
                 return Some(number);

@@ -341,6 +341,11 @@ fn replica_message(kind: Kind) -> Result<PeerMessage> {
             session: SessionId(it.session),
             valid: it.valid,
             after: Zxid(it.after),
+            notified_upto: it.notified_upto.map(Zxid),
+        }),
+        Kind::WatchesEnded(it) => PeerMessage::ToLeader(ToLeader::WatchesEnded {
+            session: SessionId(it.session),
+            zxid: Zxid(it.zxid),
         }),
         Kind::Touched(it) => {
             let (sessions, timeouts) = (it.sessions, it.timeouts_ms);

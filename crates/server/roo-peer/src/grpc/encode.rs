@@ -246,6 +246,10 @@ fn to_leader(message: ToLeader, rest: &mut Messages) -> Kind {
                 timeouts_ms,
             })
         }
+        ToLeader::WatchesEnded { session, zxid } => Kind::WatchesEnded(pb::WatchesEnded {
+            session: session.0,
+            zxid: zxid.0,
+        }),
         ToLeader::Renew { at } => Kind::Renew(at.0),
         ToLeader::ReadIndex { id } => Kind::ReadIndex(id),
         ToLeader::Digest { zxid, digest } => Kind::Digest(pb::Digest {
@@ -263,10 +267,12 @@ fn to_learner(message: ToLearner) -> Kind {
             session,
             valid,
             after,
+            notified_upto,
         } => Kind::Revalidated(pb::Revalidated {
             session: session.0,
             valid,
             after: after.0,
+            notified_upto: notified_upto.map(|it| it.0),
         }),
         ToLearner::Renewed { at } => Kind::Renewed(at.0),
         ToLearner::ReadIndexed { id, zxid } => {

@@ -314,7 +314,7 @@ pub struct Packets {
 pub struct Packet {
     #[prost(
         oneof = "packet::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35, 40, 41"
     )]
     pub kind: ::core::option::Option<packet::Kind>,
 }
@@ -403,6 +403,8 @@ pub mod packet {
         Renewed(u64),
         #[prost(message, tag = "40")]
         Lineage(super::Lineage),
+        #[prost(message, tag = "41")]
+        WatchesEnded(super::WatchesEnded),
     }
 }
 /// A packet without a payload.
@@ -620,6 +622,19 @@ pub struct Revalidated {
     /// that the session sent over earlier connections.
     #[prost(sfixed64, tag = "3")]
     pub after: i64,
+    /// The zxid in the `WatchesEnded` of the session's previous connection.
+    #[prost(sfixed64, optional, tag = "4")]
+    pub notified_upto: ::core::option::Option<i64>,
+}
+/// A connection with watches has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchesEnded {
+    /// The session id.
+    #[prost(sfixed64, tag = "1")]
+    pub session: i64,
+    /// The connection got no events after this zxid.
+    #[prost(sfixed64, tag = "2")]
+    pub zxid: i64,
 }
 /// Recently active sessions.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -163,7 +163,7 @@ fn a_link_keeps_the_order_of_what_is_sent(transport: &Transport) {
     }
 }
 
-/// One message of each kind, without default values.
+/// One message of each kind that version 0.4.0 has, without default values.
 pub(crate) fn every_kind(ensemble: Ensemble) -> Vec<PeerMessage> {
     let zab = every_kind_of_zab(Arc::new(ensemble));
     let mut all: Vec<_> = zab.into_iter().map(PeerMessage::Zab).collect();
@@ -284,6 +284,7 @@ fn every_other_kind() -> Vec<PeerMessage> {
             session,
             valid: true,
             after: Zxid::new(2, 7),
+            notified_upto: None,
         },
         ToLearner::ReadIndexed { id: 1, zxid },
         ToLearner::DigestRequest { zxid },
@@ -301,7 +302,18 @@ fn every_other_kind() -> Vec<PeerMessage> {
 fn both_directions_carry_every_kind_of_message(transport: &Transport) {
     let [one, two] = transport.servers(defaults);
     let (dialled, accepted) = link(&two, &one, 2);
-    let all = every_kind(members(&[&one, &two]));
+    let mut all = every_kind(members(&[&one, &two]));
+    let (session, zxid) = (SessionId(7), Zxid(5));
+    all.push(PeerMessage::ToLeader(ToLeader::WatchesEnded {
+        session,
+        zxid,
+    }));
+    all.push(PeerMessage::ToLearner(ToLearner::Revalidated {
+        session,
+        valid: true,
+        after: zxid,
+        notified_upto: Some(zxid),
+    }));
     for message in &all {
         two.links.send(dialled, message.clone());
         one.links.send(accepted, message.clone());

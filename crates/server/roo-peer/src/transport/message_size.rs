@@ -27,6 +27,7 @@ pub(crate) fn of(message: &PeerMessage) -> usize {
             | PeerMessage::ToLeader(
                 ToLeader::Sync
                 | ToLeader::Revalidate { .. }
+                | ToLeader::WatchesEnded { .. }
                 | ToLeader::Renew { .. }
                 | ToLeader::ReadIndex { .. }
                 | ToLeader::Digest { .. }

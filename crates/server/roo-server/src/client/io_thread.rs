@@ -445,10 +445,35 @@ impl Sockets {
         }
     }
 
+    /// Call this once a connection has no more watches.
+    fn report_end_of_watches(&mut self, slot: usize) {
+        let (state, Some(conn)) = (
+            self.shared.state.read_any_time(),
+            self.connections.get(slot),
+        ) else {
+            return;
+        };
+        // A transaction that is being applied has already caused events.
+        if !state.is_mid_transaction() {
+            let key = ConnectionKey {
+                io: self.index,
+                slot: slot_of(slot),
+                generation: conn.generation,
+            };
+            let (conn, session, zxid) = (key.conn(), conn.session, state.last_zxid());
+            self.events.push(Input::Event(Event::WatchesEnded {
+                conn,
+                session,
+                zxid,
+            }));
+        }
+    }
+
     /// Drops a dead connection, unless its watches take more than this round to remove.
     fn drop_in_steps(&mut self, slot: usize) {
         const WATCHES_PER_STEP: usize = 10_000;
         let mut io_shared = self.io_handle().shared.lock();
+        let had_watches = io_shared.watches.count_of(WatcherId(slot_of(slot))) > 0;
         let has_more = io_shared
             .watches
             .remove_some(WatcherId(slot_of(slot)), WATCHES_PER_STEP);
@@ -458,6 +483,9 @@ impl Sockets {
         if has_more {
             self.enqueue(slot);
         } else {
+            if had_watches {
+                self.report_end_of_watches(slot);
+            }
             self.drop_connection(slot);
         }
     }

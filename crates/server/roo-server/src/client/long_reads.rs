@@ -99,7 +99,8 @@ impl ServeContext<'_> {
         header: RequestHeader,
         request: &SetWatches<'_>,
     ) -> ReadProgress {
-        let mut progress = Registration::new(SET_WATCHES_STEP, self.shared.clock.wall());
+        let mut progress = Registration::new(SET_WATCHES_STEP, self.shared.clock.wall())
+            .without_duplicates(header.xid, &self.io.watches, WatcherId(slot));
         let step = self.set_watches_step(slot, conn, header, request, &mut progress);
         if step == ReadProgress::Pending {
             let pending = PendingWatches::new(progress, request);

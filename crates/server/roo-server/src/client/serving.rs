@@ -325,6 +325,7 @@ impl ServeContext<'_> {
         let is_reconnect = connect.session != NO_SESSION;
         if is_reconnect {
             Counters::inc(&self.shared.stats.counters.connection_revalidate_count);
+            self.io.watches.set_notified_upto(WatcherId(slot), None);
         }
         if !self.admit_handshake(is_reconnect) {
             Counters::inc(&self.shared.stats.counters.connection_throttle_tokens);

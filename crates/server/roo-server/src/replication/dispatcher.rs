@@ -268,6 +268,17 @@ impl<'a> Dispatcher<'a> {
         );
     }
 
+    /// Lets a connection's persistent watches get the events that they have missed after `zxid`.
+    pub(crate) fn allow_replay(&mut self, conn: ConnId, zxid: Zxid) {
+        let key = ConnectionKey::of(conn);
+        if let Some((_, io, _)) = self.threads.get_mut(key.io)
+            && io.client(key).is_some()
+        {
+            io.watches
+                .set_notified_upto(WatcherId(key.slot), Some(zxid));
+        }
+    }
+
     /// Closes a connection at once and discards its unsent output.
     pub(crate) fn close_now(&mut self, conn: ConnId, why: CloseReason) {
         self.post(conn, |_| {}, |_| OutboxItem::Close { why, flush: false });

@@ -181,7 +181,7 @@ impl PeerInbox {
                 if !peers.lock().record_refusal(peer, refusal) {
                     Counters::inc(&self.shared.stats.counters.refused_peers);
                 }
-                return None;
+                (Event::Zab(roo_zab::Event::Refused { peer: peer? }), None)
             }
         };
         Some(Input::Peer { event, permit })

@@ -141,7 +141,9 @@ impl ReplicaLoop {
                 Duration::from_millis(at.millis_since(now)).min(timeout)
             }),
         };
-        self.shared.inbox.take(wait.min(self.session_gate.timeout()), batch);
+        self.shared
+            .inbox
+            .take(wait.min(self.session_gate.timeout()), batch);
     }
 
     /// Passes the inputs to the replica. Breaks if the server must stop.
@@ -543,6 +545,7 @@ impl ReplicaLoop {
             match effect {
                 ClientEffect::Connected { conn, response } => dispatcher.handshake(conn, &response),
                 ClientEffect::Close { conn, why } => dispatcher.close_now(conn, why),
+                ClientEffect::ReplayAfter { conn, zxid } => dispatcher.allow_replay(conn, zxid),
             }
         }
         dispatcher.finish();

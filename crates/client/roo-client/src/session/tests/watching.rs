@@ -105,7 +105,7 @@ fn watches_are_registered_again_and_streams_report_the_gap() {
         script.said(),
         [
             "Connected 0x51",
-            "send -8: setWatches [\"/d\"] [\"/x\"] [\"/c\"] [\"/p\"] [\"/t\"] after 0x2f",
+            "send -808: setWatches [\"/d\"] [\"/x\"] [\"/c\"] [\"/p\"] [\"/t\"] after 0x2f",
             "send 6: read",
         ]
     );
@@ -114,7 +114,7 @@ fn watches_are_registered_again_and_streams_report_the_gap() {
     script
         .event(-1, EventType::NodeDeleted, "/d")
         .event(-1, EventType::NodeDataChanged, "/p")
-        .ok(-8, 0x31)
+        .ok(-808, 0x31)
         .ok(6, 0x31);
     assert_eq!(
         script.said(),
@@ -143,7 +143,7 @@ fn replayed_events_arrive_once_and_an_interrupted_replay_begins_again() {
         .event(0x30, changed, "/t/a")
         .event(0x30, changed, "/t/a")
         .event(0x31, created, "/t/b")
-        .ok(-8, 0x40);
+        .ok(-808, 0x40);
     assert_eq!(
         script.said(),
         [
@@ -160,7 +160,7 @@ fn a_complete_replay_is_not_requested_again() {
     let mut script = watching();
     script.broke("reset").reopened().accept(0x51, 30_000);
     script.event(0x31, EventType::NodeCreated, "/t/b");
-    script.ok(-8, 0x20).broke("reset").reopened().said();
+    script.ok(-808, 0x20).broke("reset").reopened().said();
     script.accept(0x51, 30_000);
     assert!(script.said()[1].ends_with("after 0x31"));
 }
@@ -186,7 +186,12 @@ fn many_watches_are_registered_again_in_several_packets() {
     let watched: usize = packets.iter().map(|line| line.matches("n\"").count()).sum();
     assert_eq!(watched, 300);
     assert!(packets.iter().all(|line| line.len() < 140 * 1024));
-    script.ok(-8, 6).ok(-8, 6).ok(-8, 6).read(9).ok(301, 6);
+    script
+        .ok(-808, 6)
+        .ok(-808, 6)
+        .ok(-808, 6)
+        .read(9)
+        .ok(301, 6);
     assert_eq!(script.said().last().map(String::as_str), Some("done 9"));
 }
 
