@@ -49,6 +49,13 @@ pub fn log_limits(volumes: &Volumes, policy: Option<PurgePolicy>) -> LogLimits {
     }
 }
 
+/// The most bytes per second that the log may take while a snapshot is being written. No log can be purged
+/// until that ends, so faster writes could fill the disk first.
+#[must_use]
+pub fn log_rate_limit(volumes: &Volumes) -> u64 {
+    (volumes.logs.headroom() / 8).max(MIN_LOG_BYTES)
+}
+
 /// Files of less than this size in total aren't given up, because they wouldn't keep a server running.
 const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
 

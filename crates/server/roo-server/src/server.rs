@@ -242,6 +242,7 @@ impl BoundServer {
             _keytab: keytab,
             inbox: Arc::default(),
             volumes: Arc::default(),
+            log_rate_limit: Arc::default(),
             memory: Memory::new(config.memory),
             clock,
             stats,

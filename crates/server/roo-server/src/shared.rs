@@ -35,7 +35,7 @@ pub mod tenants;
 pub(crate) mod throttle;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -87,6 +87,8 @@ pub struct Shared {
     pub(crate) health: Arc<Mutex<Health>>,
     /// The disk space after the last cleanup; `None` before the first.
     pub(crate) volumes: Arc<Mutex<Option<Volumes>>>,
+    /// The most bytes per second that the log may take; 0 for no limit. The snapshot thread sets it.
+    pub(crate) log_rate_limit: Arc<AtomicU64>,
     pub sync_timer: Arc<SyncTimer>,
     pub(crate) disk_usage: DiskUsageCache,
     pub(crate) scrub: Arc<ScrubState>,

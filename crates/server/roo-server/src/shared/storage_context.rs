@@ -2,7 +2,7 @@
 //! no access to client connections, logins, the audit log or the console.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 use roo_base::clock::Clock;
@@ -31,6 +31,7 @@ pub struct StorageContext {
     pub(crate) publisher: Arc<SnapshotPublisher>,
     pub(crate) health: Arc<Mutex<Health>>,
     pub(crate) volumes: Arc<Mutex<Option<Volumes>>>,
+    pub(crate) log_rate_limit: Arc<AtomicU64>,
     pub(crate) sync_timer: Arc<SyncTimer>,
     pub(crate) scrub: Arc<ScrubState>,
     pub(crate) ensemble: Arc<EnsembleView>,
@@ -53,6 +54,7 @@ impl Shared {
             publisher: Arc::clone(&self.publisher),
             health: Arc::clone(&self.health),
             volumes: Arc::clone(&self.volumes),
+            log_rate_limit: Arc::clone(&self.log_rate_limit),
             sync_timer: Arc::clone(&self.sync_timer),
             scrub: Arc::clone(&self.scrub),
             ensemble: Arc::clone(&self.ensemble),

@@ -2,12 +2,13 @@
 //! on the snapshot thread, also in the pauses of a snapshot.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_history::snapshot::verify_snapshot;
-use roo_node::cleanup::{log_limits, make_room, purge_replaced, purge_retained};
+use roo_node::cleanup::{log_limits, log_rate_limit, make_room, purge_replaced, purge_retained};
 use roo_replica::event::Event;
 use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
@@ -78,6 +79,17 @@ impl Cleaner {
             next = next.min(self.next_purge);
         }
         next.saturating_duration_since(now)
+    }
+
+    /// Slows the log down to what its disk can take during a snapshot, or lifts that limit.
+    pub(super) fn limit_log_rate(&self, is_limited: bool) {
+        let volumes = self
+            .shared
+            .volumes
+            .lock()
+            .filter(|_| is_limited && self.purge.is_some());
+        let limit = volumes.as_ref().map_or(0, log_rate_limit);
+        self.shared.log_rate_limit.store(limit, Ordering::Relaxed);
     }
 
     /// Frees space if it's short, and tells the other threads what is left. `None` if the disk fails.

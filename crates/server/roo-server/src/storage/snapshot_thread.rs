@@ -126,6 +126,7 @@ impl SnapshotThread {
         let mut is_stalled = false;
         let written = self.write(|pause| {
             cleaner.poll();
+            cleaner.limit_log_rate(true);
             match pause {
                 Pause::AfterPart if self.is_log_space_low() => {}
                 Pause::AfterPart => pace.pause(&self.inbox, log_ratio),
@@ -165,6 +166,7 @@ impl SnapshotThread {
         }
         report(is_written);
         cleaner.check_space();
+        cleaner.limit_log_rate(false);
         pace.into_next_input()
     }
 

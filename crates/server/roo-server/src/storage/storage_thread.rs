@@ -1,6 +1,7 @@
 //! The thread that owns the log. It takes all waiting records, writes them together, syncs once,
 //! and reports how far the log is durable. It delays a sync to fill a batch only if the operator
-//! has configured that ([`GroupCommit`]), or while a learner catches up.
+//! has configured that ([`GroupCommit`]), or while a learner catches up. It also slows down if the
+//! log would fill its disk during a snapshot.
 //! While the thread is idle, [`Storage`] lets a
 //! caller write a few records itself.
 
@@ -38,6 +39,9 @@ const GROUP_COMMIT_WAIT: Duration = Duration::from_millis(10);
 
 /// Proposals don't wait if a sync is quicker than this.
 const GROUP_COMMIT_MIN_SYNC: Duration = Duration::from_micros(500);
+
+/// The log may be this far ahead of its rate limit, so that short bursts don't wait. It's also the longest wait.
+const RATE_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Work for the storage thread.
 pub(crate) type StorageInput = Job<SnapshotSlices>;
@@ -95,7 +99,10 @@ impl Storage {
     }
 
     fn publish_speed(&self, syncer: &LogSyncer) {
-        self.is_quick.store(syncer.is_quick, Ordering::Relaxed);
+        self.is_quick.store(
+            syncer.is_quick && syncer.rate_delay.is_zero(),
+            Ordering::Relaxed,
+        );
         let sync_time = syncer.sync_time.get();
         let is_slow = sync_time >= GROUP_COMMIT_MIN_SYNC;
         let max_delay = if is_slow && self.has_no_flush_delay {
@@ -173,7 +180,11 @@ impl Storage {
             if self.work(&mut syncer, &mut batch).is_break() {
                 return;
             }
+            let delay = std::mem::take(&mut syncer.rate_delay);
             drop(syncer);
+            if !delay.is_zero() {
+                std::thread::park_timeout(delay);
+            }
             self.pending_jobs.fetch_sub(count, Ordering::AcqRel);
             last_sync = Instant::now();
         }
@@ -218,6 +229,10 @@ struct LogSyncer {
     unwritten_bytes: Arc<AtomicUsize>,
     /// The last sync took no longer than [`limits::QUICK_SYNC`].
     is_quick: bool,
+    /// When the records so far would have been written at the rate limit.
+    paced_until: Instant,
+    /// How long the next batch must wait for the rate limit.
+    rate_delay: Duration,
 }
 
 impl LogSyncer {
@@ -236,6 +251,8 @@ impl LogSyncer {
             epoch_sync_time: Duration::ZERO,
             unwritten_bytes: Arc::default(),
             is_quick: true,
+            paced_until: Instant::now(),
+            rate_delay: Duration::ZERO,
             shared,
         }
     }
@@ -331,6 +348,17 @@ impl LogSyncer {
         ControlFlow::Continue(())
     }
 
+    /// Charges a sync to the rate limit, if there is one.
+    fn pace(&mut self, bytes: usize, began: Instant) {
+        let limit = self.shared.log_rate_limit.load(Ordering::Relaxed);
+        if let Some(micros) = (bytes as u64 * 1_000_000).checked_div(limit) {
+            let earliest = Instant::now() + RATE_TOLERANCE;
+            let until = self.paced_until.max(began) + Duration::from_micros(micros);
+            self.paced_until = until.min(earliest + RATE_TOLERANCE);
+            self.rate_delay = self.paced_until.saturating_duration_since(earliest);
+        }
+    }
+
     fn publish_health(&mut self) {
         self.shared
             .health
@@ -351,6 +379,7 @@ impl LogSyncer {
         if self.worker.keeps_log() {
             self.measure_sync(batch, began.elapsed());
             self.note_durable(last);
+            self.pace(bytes, began);
             if let Some(backup) = &self.shared.backup {
                 backup.add_logged_bytes(bytes as u64);
             }
