@@ -45,7 +45,7 @@ pub(crate) const fn of_acl_entries(count: usize, string_bytes: usize) -> u64 {
 /// How much memory of deleted and overwritten nodes doesn't count towards the tree's `limit`. It must fit
 /// beside the program into what `memoryLimitBytes` leaves of a container.
 pub(crate) const fn spare_allowance(limit: u64) -> u64 {
-    limit / 16
+    limit / 64
 }
 
 /// How far locks and elections may exceed the tree's `limit`.

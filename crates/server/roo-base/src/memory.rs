@@ -14,6 +14,10 @@ const MIB: usize = 1 << 20;
 /// more, the tree would hold less than in Apache ZooKeeper.
 const BUFFER_BYTES: u64 = 24 << 20;
 
+/// What a full tree leaves for caches and tables that stay at their peak size. In a small container, they
+/// don't fit beside the program into the memory beyond the limit.
+const OVERHEAD_BYTES: u64 = 8 << 20;
+
 /// Beyond a limit of this size, single buffers grow half as fast as the limit.
 const SMALL_SERVER_BYTES: u64 = 512 << 20;
 
@@ -33,8 +37,8 @@ pub const fn container_for_limit(limit: u64) -> u64 {
     limit.div_ceil(4).saturating_mul(5)
 }
 
-/// The size of everything that clients can fill, in bytes. `tree`, `connections` and `unsynced` add up to
-/// the limit. The other fields bound single buffers.
+/// The size of everything that clients can fill, in bytes. `tree`, `connections` and `unsynced` together
+/// fit into the limit. The other fields bound single buffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
     /// The whole process.
@@ -95,7 +99,7 @@ impl MemoryBudget {
         let requests = |count: usize| request_bytes.max(MIB).saturating_mul(count);
         Self {
             limit,
-            tree: limit - buffers.min(limit / 2),
+            tree: limit - (buffers + OVERHEAD_BYTES).min(limit / 2),
             connections: (2 * third).max(requests(4)),
             watches: scale / 8,
             abandoned_sessions: share(64, 64),
@@ -105,7 +109,7 @@ impl MemoryBudget {
             unread_output: share(4, 256).max(requests(4)),
             outbox: share(16, 128),
             large_writes: share(64, 256),
-            commit_log: share(32, 64),
+            commit_log: share(64, 64),
             unsynced: third.min(2048 * MIB),
             send_queue: share(8, 256).max(requests(8)),
             storage_queue: share(32, 64),
@@ -251,7 +255,7 @@ mod tests {
                 it.tree + (it.connections + it.unsynced) as u64 <= it.limit,
                 "{it:?}"
             );
-            assert!(it.tree >= it.limit / 6 * 5, "{it:?}");
+            assert!(it.tree >= it.limit / 5 * 4, "{it:?}");
         }
     }
 

@@ -280,8 +280,8 @@ settings! {
         /// Requests in progress on one connection before the server stops reading from it.
         "maxInFlightPerConnection".reloading() => max_in_flight_per_connection: usize = 1000, limit;
         /// Memory in bytes for the latest changes, from which reconnecting clients get the events of
-        /// their persistent watches, and from which the change feed is served. At most a
-        /// twentieth of `memoryLimitBytes` is used. 0 turns both off.
+        /// their persistent watches, and from which the change feed is served. At most
+        /// 1/64 of `memoryLimitBytes` is used. 0 turns both off.
         "changeHistoryBytes" => change_history_bytes: usize = 16777216, within(0..=1 << 30);
         /// Age in ms after which a change is no longer replayed to watches or served in the change feed.
         "changeHistoryAgeMs" => change_history_age_ms: u64 = 3600000, within(1..);

@@ -69,7 +69,7 @@ impl ServerConfig {
     }
 
     fn change_buffer_in(&self, budget: &MemoryBudget) -> usize {
-        let max_bytes = usize::try_from(budget.limit / 20).unwrap_or(usize::MAX);
+        let max_bytes = usize::try_from(budget.limit / 64).unwrap_or(usize::MAX);
         self.change_history_bytes.min(max_bytes)
     }
 
@@ -172,7 +172,7 @@ mod tests {
                 tree(false, Some(true)),
                 tree(true, Some(true))
             ],
-            [472, 472, 416]
+            [464, 464, 408]
         );
     }
 }

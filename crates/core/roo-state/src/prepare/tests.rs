@@ -525,6 +525,8 @@ fn multis_that_multiply_identities_are_refused_early() {
 #[test]
 fn a_tree_over_the_memory_limit_can_only_shrink() {
     let mut fixture = Fixture::new(Rules::default());
+    // The allowance for spare memory follows the limit, and must cover one free slot.
+    fixture.ask(&create(&format!("/{}", "n".repeat(3000)), 0));
     fixture.ask(&create("/a", 0));
     fixture.ask(&create("/b", 0));
     fixture.settle();
