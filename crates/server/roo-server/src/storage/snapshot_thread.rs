@@ -123,12 +123,17 @@ impl SnapshotThread {
             (state.last_zxid(), state.snapshot_bytes())
         };
         let log_ratio = || self.log_bytes_after(begin) / bytes.max(1);
+        let headroom = self
+            .shared
+            .volumes
+            .lock()
+            .map_or(0, |it| it.logs.headroom());
         let mut is_stalled = false;
         let written = self.write(|pause| {
             cleaner.poll();
             cleaner.limit_log_rate(true);
             match pause {
-                Pause::AfterPart if self.is_log_space_low() => {}
+                Pause::AfterPart if self.is_log_space_low(headroom) => {}
                 Pause::AfterPart => pace.pause(&self.inbox, log_ratio),
                 Pause::ForLog { waited } if waited < LOG_TIMEOUT => {}
                 Pause::ForLog { .. } => {
@@ -171,11 +176,10 @@ impl SnapshotThread {
     }
 
     /// Whether a snapshot should hurry, because the log may fill its disk meanwhile.
-    fn is_log_space_low(&self) -> bool {
-        self.shared
-            .volumes
-            .lock()
-            .is_some_and(|it| it.logs.is_mostly_used())
+    fn is_log_space_low(&self, headroom_at_start: u64) -> bool {
+        self.shared.volumes.lock().is_some_and(|it| {
+            it.logs.is_mostly_used() || it.logs.headroom() < headroom_at_start / 8 * 7
+        })
     }
 
     /// Cleans up after a failed snapshot. `generation` is the state's generation when the snapshot
