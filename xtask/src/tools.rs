@@ -151,6 +151,11 @@ pub(crate) static BUILDAH: Tool = Tool {
     check: &["buildah", "--version"],
     source: Source::Debian("buildah ca-certificates"),
 };
+pub(crate) static CLICKHOUSE: Tool = Tool {
+    name: "ClickHouse",
+    check: &["which", "clickhouse-server"],
+    source: Source::Debian("clickhouse-server"),
+};
 pub(crate) static NETCAT: Tool = Tool {
     name: "nc",
     check: &["nc.openbsd", "-h"],

@@ -121,6 +121,8 @@ enum Command {
     Stores,
     /// Run the test suites of client libraries.
     Suites(suites::SuitesArgs),
+    /// Run the commands that change data or members under ClickHouse, Curator, Kafka and Solr.
+    Commands(systems::commands::CommandsArgs),
     /// Run Kafka and other systems that need ZooKeeper while servers die and are replaced.
     Systems(systems::SystemsArgs),
     /// Replace the servers of an ensemble by those of another build, and back, while clients write.
@@ -164,6 +166,7 @@ fn run() -> Result<()> {
         Command::Spec(arguments) => spec::run(&arguments),
         Command::Stores => stores::run(),
         Command::Suites(arguments) => suites::run(&arguments),
+        Command::Commands(arguments) => systems::commands::run(&arguments),
         Command::Systems(arguments) => systems::run(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Versions(arguments) => clients::versions::run(&arguments),

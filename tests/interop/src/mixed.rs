@@ -18,6 +18,7 @@ mod ports;
 mod quotas;
 mod reconfigurations;
 mod replacement;
+mod restores;
 mod security;
 mod syncs;
 pub(crate) mod trees;
@@ -131,6 +132,7 @@ const SCENARIOS: &[Scenario] = &[
         it.with_servers(Kinds::with_observers)
             .run(masters::scenario)
     }),
+    ("restores", |it| it.run(restores::scenario)),
     ("quotas", |it| {
         it.with_lines(quotas::LINES).run(quotas::scenario)
     }),

@@ -6,6 +6,7 @@
 use std::env;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ use roo_testkit::servers::{empty_dir, hosts, output_of, root};
 
 use crate::clients::programs;
 use crate::leader_changes::transfer_command;
+
+pub(crate) mod commands;
 
 /// Arguments of `interop systems`.
 #[derive(Clone, Debug, clap::Args)]
@@ -34,7 +37,11 @@ struct System {
     libraries: &'static [(&'static str, &'static str, &'static str)],
 }
 
-const SYSTEMS: [System; 10] = [
+const SYSTEMS: [System; 11] = [
+    System {
+        class: "Curator",
+        libraries: &[("org.apache.curator", "curator-recipes", "5.9.0")],
+    },
     System {
         class: "Kafka",
         libraries: &[
@@ -110,6 +117,8 @@ const PATRONI: [&str; 2] = ["patroni[zookeeper]==4.1.5", "psycopg2-binary==2.9.1
 /// Options for all processes in Java.
 const OPTIONS: &str = "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
     -Dlog4j2.level=WARN -Dzookeeper.fips-mode=false -Djava.security.auth.login.config=";
+
+const JAAS_FILE: &str = "jaas.conf";
 
 /// For the servers and for the systems.
 fn logins(system: &System) -> String {
@@ -200,20 +209,28 @@ fn program(system: &System) -> Result<Command> {
     Ok(command)
 }
 
+/// Writes the JAAS file, and returns the servers' settings for it.
+fn login_settings(system: &System, dir: &Path) -> Result<[String; 2]> {
+    let jaas = dir.join(JAAS_FILE);
+    fs::write(&jaas, logins(system))?;
+    Ok([
+        "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider".into(),
+        format!("java.security.auth.login.config={}", jaas.display()),
+    ])
+}
+
 fn check(system: &System, dir: &Path) -> Result<()> {
     empty_dir(dir)?;
-    let jaas = dir.join("jaas.conf");
-    fs::write(&jaas, logins(system))?;
-    let login = format!("java.security.auth.login.config={}", jaas.display());
+    let [provider, login] = login_settings(system, dir)?;
     let lines = [
-        "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        &provider,
         "enforce.auth.enabled=true",
         "enforce.auth.schemes=sasl,digest",
         &login,
     ];
     let builder = Cluster::builder(&dir.join("servers"));
     let mut cluster = builder.settings(&lines).start()?;
-    let mut trial = Trial::start(system, dir, &jaas, &cluster)?;
+    let mut trial = Trial::start(system, dir, &cluster.addresses())?;
     trial.send("write", "starts")?;
     if system.class == "Flink" {
         transfer_to_each_server(&cluster, &mut trial)?;
@@ -262,11 +279,11 @@ struct Trial {
 }
 
 impl Trial {
-    fn start(system: &System, dir: &Path, jaas: &Path, cluster: &Cluster) -> Result<Self> {
-        let mut command = program(system)?;
+    fn start(system: &System, dir: &Path, servers: &[SocketAddr]) -> Result<Self> {
+        let (mut command, jaas) = (program(system)?, dir.join(JAAS_FILE));
         command
             .arg(dir)
-            .arg(hosts(&cluster.addresses()))
+            .arg(hosts(servers))
             // The system's own processes inherit them.
             .env("JDK_JAVA_OPTIONS", format!("{OPTIONS}{}", jaas.display()))
             .stdin(Stdio::piped())

@@ -64,6 +64,24 @@ public class ClickHouse extends Trial {
         if (firstTable == null) firstTable = name;
     }
 
+    @Override void extend(int number) throws Exception {
+        // A merge between a backup and the deletion would make the backup outdated.
+        for (int id = 0; id < ports.length && number == 1; id++) {
+            query(id, "CREATE TABLE kept (entry String) ENGINE = ReplicatedMergeTree('/kept', '" + id
+                + "') ORDER BY entry SETTINGS max_replicated_merges_in_queue = 0");
+        }
+        // A table is read-only until it has a new session. It ignores a repeated insert.
+        for (String entry : entries(number)) await("a row", () -> query(0, "INSERT INTO kept (entry) VALUES ('" + entry + "')").isEmpty());
+        // In this version, a replica misses changes to the columns once it has had a new session.
+        for (int id : List.of(0, 1)) await("a restart", () -> query(id, "SYSTEM RESTART REPLICA default.kept").isEmpty());
+        String column = "column" + number;
+        await("a new column", () -> query(1, "DESCRIBE kept").contains(column)
+            || query(0, "ALTER TABLE kept ADD COLUMN " + column + " UInt8").isEmpty());
+        // Once its parts are merged, the table drops rows that get an old block number.
+        await("a merge", () -> query(0, "OPTIMIZE TABLE kept").isEmpty()
+            && query(0, "SELECT min(level) > 0 FROM system.parts WHERE table = 'kept' AND active AND min_block_number = 0").equals("1\n"));
+    }
+
     /** Only what both have counts. */
     @Override List<String> read(String name) throws Exception {
         List<String> entries = query(0, "SELECT entry FROM " + name).lines().sorted().toList();

@@ -3,11 +3,14 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -64,6 +67,25 @@ public class Kafka extends Trial {
             consumer.poll(Duration.ofSeconds(1)).forEach(record -> entries.add(record.value()));
         }
         return entries;
+    }
+
+    @Override void extend(int number) throws Exception {
+        if (number == 1) admin.createTopics(List.of(new NewTopic(KEPT, 1, (short) 2))).all().get();
+        // Brokers ignore a change of the settings if they have already seen its sequence number.
+        ConfigResource broker = new ConfigResource(ConfigResource.Type.BROKER, "");
+        ConfigEntry setting = new ConfigEntry("log.retention.ms", "9999999" + number);
+        await("a new setting", () -> {
+            admin.incrementalAlterConfigs(Map.of(broker, List.of(new AlterConfigOp(setting, AlterConfigOp.OpType.SET)))).all().get();
+            return true;
+        });
+        for (String id : List.of("0", "1")) {
+            ConfigResource one = new ConfigResource(ConfigResource.Type.BROKER, id);
+            await("the setting on broker " + id,
+                () -> setting.value().equals(admin.describeConfigs(List.of(one)).all().get().get(one).get(setting.name()).value()));
+        }
+        for (String entry : entries(number)) await("a message", () -> producer.send(new ProducerRecord<>(KEPT, entry)).get() != null);
+        await("two replicas in sync",
+            () -> admin.describeTopics(List.of(KEPT)).allTopicNames().get().get(KEPT).partitions().get(0).isr().size() == 2);
     }
 
     int controller() throws Exception {

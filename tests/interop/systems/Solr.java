@@ -3,8 +3,10 @@ import java.util.List;
 import java.util.Optional;
 import java.util.Properties;
 import org.apache.solr.client.solrj.SolrQuery;
+import org.apache.solr.client.solrj.SolrRequest;
 import org.apache.solr.client.solrj.impl.CloudSolrClient;
 import org.apache.solr.client.solrj.request.CollectionAdminRequest;
+import org.apache.solr.client.solrj.request.GenericSolrRequest;
 import org.apache.solr.common.SolrInputDocument;
 import org.apache.solr.embedded.JettyConfig;
 import org.apache.solr.embedded.JettySolrRunner;
@@ -63,8 +65,19 @@ public class Solr extends Trial {
     }
 
     @Override List<String> read(String name) throws Exception {
-        return client.query(name, new SolrQuery("*:*").setRows(100)).getResults().stream()
+        return client.query(name, new SolrQuery("*:*").setRows(1000)).getResults().stream()
             .map(document -> (String) document.getFieldValue("id")).toList();
+    }
+
+    @Override void extend(int number) throws Exception {
+        if (number == 1) CollectionAdminRequest.createCollection(KEPT, 1, 2).process(client);
+        // Each replica reloads its settings when their node has a higher version than it knows.
+        String change = "{'set-user-property': {'number': " + number + "}}";
+        GenericSolrRequest request = new GenericSolrRequest(SolrRequest.METHOD.POST, "/config")
+            .withContent(change.getBytes(), "application/json").setRequiresCollection(true);
+        await("new settings", () -> request.process(client, KEPT).getResponse().get("errorMessages") == null);
+        for (String entry : entries(number)) await("a document", () -> client.add(KEPT, new SolrInputDocument("id", entry)) != null);
+        await("a commit", () -> client.commit(KEPT) != null);
     }
 
     /** The port of the node that is the overseer. */

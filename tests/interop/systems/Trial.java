@@ -23,11 +23,14 @@ import java.util.stream.IntStream;
  */
 abstract class Trial {
     static final Duration PATIENCE = Duration.ofMinutes(2);
+    /** The name of the table, topic or collection that `extend` works on. */
+    static final String KEPT = "kept";
 
     Path dir;
     String servers;
     private final ConcurrentLinkedQueue<Process> processes = new ConcurrentLinkedQueue<>();
     private final ConcurrentSkipListSet<Integer> acknowledged = new ConcurrentSkipListSet<>();
+    private int extensions;
     private volatile int round;
     private volatile boolean over;
 
@@ -48,6 +51,18 @@ abstract class Trial {
         throw new UnsupportedOperationException();
     }
 
+    /** Changes the settings or the schema of `KEPT`, and adds `entries(number)`. The first number is 1. */
+    void extend(int number) throws Exception {
+        throw new UnsupportedOperationException();
+    }
+
+    private void extendAndCheck() throws Exception {
+        awaitRound();
+        extend(++extensions);
+        List<String> all = IntStream.rangeClosed(1, extensions).boxed().flatMap(it -> entries(it).stream()).sorted().toList();
+        await("all entries", () -> read(KEPT).stream().distinct().sorted().toList().equals(all));
+    }
+
     final void run(String[] args) throws Exception {
         PrintStream answers = System.out;
         System.setOut(System.err);
@@ -63,6 +78,7 @@ abstract class Trial {
             for (String line = commands.readLine(); line != null; line = commands.readLine()) {
                 switch (line) {
                     case "fail" -> fail();
+                    case "extend" -> extendAndCheck();
                     case "undisturbed" -> checkUndisturbed();
                     case "finish" -> {
                         over = true;
@@ -80,7 +96,7 @@ abstract class Trial {
         }
     }
 
-    private static List<String> entries(int round) {
+    static List<String> entries(int round) {
         return IntStream.range(10, 20).mapToObj(entry -> round + "-" + entry).toList();
     }
 

@@ -4,9 +4,9 @@ use anyhow::Result;
 
 use crate::build::{self, Features};
 use crate::tools::{
-    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLIPPY, CROSS_LIBRARIES, CURL, GO, HELM, IPROUTE,
-    JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT,
-    Tool,
+    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLICKHOUSE, CLIPPY, CROSS_LIBRARIES, CURL, GO, HELM,
+    IPROUTE, JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON,
+    RUSTFMT, Tool,
 };
 use crate::{book, cross, release, tidy};
 
@@ -246,6 +246,11 @@ pub(super) static STEPS: &[Step] = &[
         },
     )
     .group(Group::Exclusive),
+    // Kafka and Solr keep both cores busy.
+    nightly("commands", &[&JAVA, &MAVEN, &CLICKHOUSE], |_| {
+        interop("commands", &[])
+    })
+    .group(Group::Exclusive),
     nightly("parity", &[&IPROUTE], |_| parity()).group(Group::Exclusive),
 ];
 
@@ -317,6 +322,7 @@ fn mixed(tier: Tier) -> Result<()> {
     if tier == Tier::Submission {
         return Ok(());
     }
+    interop("mixed", &["--kinds", "jrr", "--only", "restores"])?;
     interop("mixed", &["--kinds", "jrr", "--only", "tls"])?;
     interop("mixed", &["--kinds", "jrr", "--only", "ports"])?;
     interop(

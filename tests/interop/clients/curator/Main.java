@@ -106,7 +106,7 @@ public class Main {
         return true;
     }
 
-    /** A cache ends up right although the server repeats an event after a reconnection. */
+    /** A cache ends up right when the server replays events after a reconnection. */
     static void replay(String connect, String proxy, String control) throws Exception {
         // With the tracker, the client would learn the servers' addresses and bypass the proxy.
         try (CuratorFramework writer = open(connect); CuratorFramework reader = CuratorFrameworkFactory.builder()

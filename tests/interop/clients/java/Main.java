@@ -20,6 +20,7 @@ import org.apache.zookeeper.Watcher.Event.EventType;
 import org.apache.zookeeper.Watcher.Event.KeeperState;
 import org.apache.zookeeper.ZooDefs.Ids;
 import org.apache.zookeeper.ZooKeeper;
+import org.apache.zookeeper.client.FourLetterWordMain;
 import org.apache.zookeeper.client.HostProvider;
 import org.apache.zookeeper.data.Stat;
 
@@ -207,15 +208,21 @@ public class Main {
         watcher.create("/replay", null, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
         Events events = new Events();
         watcher.addWatch("/replay", events, AddWatchMode.PERSISTENT_RECURSIVE);
+        writer.create("/replay/seen", null, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
+        check("a live event", events.next(EventType.NodeCreated, "/replay/seen"));
         order(control, 'b');
         check("disconnected", session.await(KeeperState.Disconnected));
+        // Until the server has noticed, it sends events into the closed connection.
+        String[] server = connect.split(":");
+        String id = Long.toHexString(watcher.getSessionId());
+        while (FourLetterWordMain.send4LetterWord(server[0], Integer.parseInt(server[1]), "cons").contains(id)) { }
         writer.create("/replay/a", null, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
         writer.setData("/replay/a", null, -1);
         writer.delete("/replay/a", -1);
         route.host = other;
         check("connected to another server", session.await(KeeperState.SyncConnected));
         writer.setData("/replay", null, -1);
-        check("missed events are merged", events.next(EventType.NodeDeleted, "/replay/a"));
+        check("only missed events come, merged", events.next(EventType.NodeDeleted, "/replay/a"));
         check("then the newer event", events.next(EventType.NodeDataChanged, "/replay"));
         order(control, 'o');
         watcher.close();
