@@ -325,11 +325,22 @@ fn advised(trial: &mut Trial) -> Result<()> {
         number_after("snapshots, and ")? << 20,
     ];
     let limit = format!("memoryLimitBytes={}M", number_after("memoryLimitBytes=")?);
-    let _disks = start_on_disks(trial, &sizes, &[&limit])?;
-    Workload::new((900_000, 100), (100_000, 10_000)).run(trial)?;
-    let log = trial.cluster.member(1).output();
-    trial.require(!log.contains("more free space"), "a disk is too small");
-    check_peak(trial, number_after("each server needs ")?)
+    // A flood may outrun the snapshots, and so raise the alert, but it must cost no retained file.
+    for (writes, message) in [
+        ((3_000_000, 100), "more free space"),
+        ((100_000, 10_000), "would normally keep"),
+    ] {
+        let _disks = start_on_disks(trial, &sizes, &[&limit])?;
+        Workload::new((900_000, 100), writes).run(trial)?;
+        let log = trial.cluster.member(1).output();
+        trial.require(
+            !log.contains(message),
+            format!("a disk is too small for writes of {} B", writes.1),
+        );
+        check_peak(trial, number_after("each server needs ")?)?;
+        trial.cluster.servers.kill_all()?;
+    }
+    Ok(())
 }
 
 /// Both servers get the same Java flags. Apache ZooKeeper takes nodes until it runs out of memory.
