@@ -30,7 +30,7 @@ pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
             let nodes = |top| -> Result<String> {
                 Ok(roo(fixture, other, &["export", top, "-"])?
                     .lines()
-                    .skip(1)
+                    .filter(|line| line.starts_with(r#"{"path""#))
                     .collect())
             };
             let found = nodes(&copy)?;
