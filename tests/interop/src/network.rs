@@ -1,10 +1,11 @@
 //! A network of namespaces: one for each server, one for this process, and a router between them.
 //! The router drops packets silently, so senders only notice that no answer comes.
 //!
-//! It needs `ip`, `tc`, `unshare` and `nsenter`, but no privileges if user namespaces are allowed.
+//! It needs `ip`, `tc`, `ss`, `unshare` and `nsenter`, but no privileges if user namespaces are allowed.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -94,6 +95,11 @@ impl Network {
         ))
     }
 
+    /// The hosts of all servers.
+    pub(crate) fn servers(&self) -> Vec<u8> {
+        (1..=self.servers).collect()
+    }
+
     /// The address of a host.
     pub(crate) const fn address(&self, host: u8) -> Ipv4Addr {
         Ipv4Addr::new(10, self.number, host, 2)
@@ -125,6 +131,30 @@ impl Network {
     pub(crate) fn drop_new_connections(&self, from: &[u8], to: u8) -> Result<()> {
         // TCP's flags have SYN, but not ACK.
         self.apply(&self.filters(from, &[to], "match u8 0x02 0x12 at 33", DROPPED))
+    }
+
+    /// Drops the packets of the connection from a server's port to another server, in both directions.
+    pub(crate) fn drop_connection(&self, from: u8, port: u16, to: u8) -> Result<()> {
+        let has = |field| format!("match ip {field} {port} 0xffff");
+        let there = self.filters(&[from], &[to], &has("sport"), DROPPED);
+        self.apply(&(there + &self.filters(&[to], &[from], &has("dport"), DROPPED)))
+    }
+
+    /// A server's connections to an address: the number of packets with data that each has
+    /// received, by local port.
+    pub(crate) fn connections(&self, from: u8, to: SocketAddr) -> Result<BTreeMap<u16, u64>> {
+        let mut ss = enter(&self.namespace(from));
+        ss.args(["ss", "-HOtni", "state", "established", "dst"]);
+        let text = output_of(ss.arg(to.to_string()))?;
+        // "0 0 10.1.1.2:40000 10.1.2.2:2888 ... data_segs_in:7 ..."
+        let parse = |line: &str| {
+            let mut words = line.split_whitespace();
+            let port = words.nth(2)?.rsplit(':').next()?.parse().ok()?;
+            let packets = words.find_map(|it| it.strip_prefix("data_segs_in:"));
+            Some((port, packets.unwrap_or("0").parse().ok()?))
+        };
+        let connections: Option<_> = text.lines().map(parse).collect();
+        connections.with_context(|| format!("cannot parse the output of ss: {text}"))
     }
 
     /// Limits the packets from some hosts to 1 MB/s for each receiver.
@@ -183,8 +213,9 @@ impl Network {
             .try_for_each(|host| self.on_router(&format!("tc filter del dev to{host} parent 1:")))
     }
 
-    /// Routes the packets between servers to the host of this process, which must pass them on.
-    pub(crate) fn divert(&self) -> Result<()> {
+    /// Routes the packets between these servers and all others to the host of this process, which
+    /// must pass them on.
+    pub(crate) fn divert(&self, servers: &[u8]) -> Result<()> {
         let clients = self.address(CLIENTS);
         // The packets arrive from a direction that doesn't fit their source.
         self.on_router(&format!(
@@ -194,8 +225,15 @@ impl Network {
         self.on_host(CLIENTS, "echo 0 > /proc/sys/net/ipv4/ip_forward")?;
         // A raw socket can't send packets that are larger than the MTU.
         self.send_single_segments()?;
-        for server in 1..=self.servers {
-            self.on_router(&format!("ip rule add iif to{server} table 1"))?;
+        self.on_router(&format!(
+            "ip rule add priority 1 iif to{CLIENTS} table main
+            ip rule add priority 1 iif lo table main"
+        ))?;
+        for address in servers.iter().map(|server| self.address(*server)) {
+            self.on_router(&format!(
+                "ip rule add priority 2 from {address} table 1
+                ip rule add priority 2 to {address} table 1"
+            ))?;
         }
         Ok(())
     }

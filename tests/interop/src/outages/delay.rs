@@ -1,4 +1,5 @@
-//! Delays the packets between servers. It's done in this process, since not every kernel has netem.
+//! Delays the packets between servers, and loses some. It's done in this process, since not every
+//! kernel has netem.
 
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -27,6 +29,9 @@ const CHECKSUM: usize = IP_HEADER + 16;
 /// The most packets that are delayed at a time.
 const QUEUE_LIMIT: usize = 10_000;
 
+/// Room for the packets that arrive while the thread waits for a core. The kernel may grant less.
+const RECEIVE_BUFFER: usize = 4 << 20;
+
 /// How soon the threads end when they're no longer needed.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -42,6 +47,16 @@ impl Delay {
 
 /// Delays all packets between the servers of this network.
 pub(super) fn start(network: &Network, ms: u64) -> Result<Delay> {
+    start_for(network, &network.servers(), ms, 0)
+}
+
+/// Delays the packets between these servers and all others, and loses some at random.
+pub(super) fn start_for(
+    network: &Network,
+    servers: &[u8],
+    ms: u64,
+    lost_per_thousand: usize,
+) -> Result<Delay> {
     let ip = Protocol::from(i32::from(ETH_P_IP.to_be()));
     let input = Socket::new(Domain::from(AF_PACKET), Type::DGRAM, Some(ip));
     let mut input = input.context("cannot open a packet socket")?;
@@ -51,6 +66,7 @@ pub(super) fn start(network: &Network, ms: u64) -> Result<Delay> {
     // The socket also gets the packets of other networks.
     let is_server = move |to: &Ipv4Addr| *to != own && to.octets()[..2] == own.octets()[..2];
     input.set_read_timeout(Some(READ_TIMEOUT))?;
+    input.set_recv_buffer_size(RECEIVE_BUFFER)?;
     let handle = Delay(Arc::new(AtomicU64::new(ms)));
     let current = Arc::downgrade(&handle.0);
     let (sender, receiver) = sync_channel(QUEUE_LIMIT);
@@ -67,14 +83,18 @@ pub(super) fn start(network: &Network, ms: u64) -> Result<Delay> {
         }
     });
     thread::spawn(move || {
-        for (due, to, mut packet) in receiver {
+        let mut random = Random::new(1);
+        let kept = receiver
+            .iter()
+            .filter(|_| random.below(1000) >= lost_per_thousand);
+        for (due, to, mut packet) in kept {
             fill_in_checksum(&mut packet);
             pause(due.saturating_duration_since(Instant::now()));
             // TCP repeats a packet that is lost.
             let _ = output.send_to(&packet, &SocketAddr::from((to, 0)).into());
         }
     });
-    network.divert()?;
+    network.divert(servers)?;
     Ok(handle)
 }
 
