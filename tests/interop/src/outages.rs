@@ -6,6 +6,7 @@
 //! `network`, `load` has the clients, and `slowdown` and `delay` make things slow.
 //! `steady` counts elections while nothing fails.
 
+mod backlog;
 mod cluster;
 mod delay;
 mod load;

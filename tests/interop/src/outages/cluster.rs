@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use roo_testkit::apache::JVM_OPTIONS;
-use roo_testkit::cluster::{Cluster, Member, Profile};
+use roo_testkit::cluster::{Cluster, Member, Profile, Role};
 use roo_testkit::servers::{Kind, Server, empty_dir, four_letter_word_within};
 use roo_testkit::wait::Wait;
 
@@ -58,6 +58,18 @@ impl IsolatedCluster {
             network,
             has_default_jvm: false,
             size,
+        })
+    }
+
+    /// Makes a server an observer. Call it before any server starts.
+    pub(super) fn make_observer(&mut self, id: u8) -> Result<()> {
+        let observer = self.member_mut(id);
+        observer.role = Role::Observer;
+        observer.settings.push("peerType=observer".into());
+        let line = observer.line(Role::Observer);
+        self.servers.members.iter_mut().try_for_each(|member| {
+            member.list[usize::from(id - 1)].clone_from(&line);
+            member.configure(&[])
         })
     }
 

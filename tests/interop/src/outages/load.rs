@@ -38,6 +38,9 @@ const RECONNECT_DELAY_MS: u64 = 1_000;
 /// The time between two writes of a probe, which limits the precision of the pause.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The time between two requests of [`Role::Reader`].
+const READ_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The time between two sessions of a visitor.
 const VISIT_INTERVAL: Duration = Duration::from_millis(40);
 
@@ -53,6 +56,9 @@ pub(super) enum Role {
     LargeWriter,
     /// An application that only pings.
     Idle,
+    /// An application that only reads, and knows only one server. Its reads count as
+    /// acknowledgements, so it needs a [`Load`] of its own.
+    Reader,
     Probe,
 }
 
@@ -147,7 +153,7 @@ impl Load {
         // The clients make the same choices with both kinds of server.
         let mut random = Random::new(self.threads.len() as u64 + 1);
         let mut ids = match role {
-            Role::Probe => Vec::new(),
+            Role::Probe | Role::Reader => Vec::new(),
             Role::Writer(_) | Role::LargeWriter | Role::Idle => cluster.others(server),
         };
         random.shuffle(&mut ids);
@@ -258,6 +264,7 @@ impl Client {
             Role::Writer(interval) => interval,
             Role::Idle => self.timeout() / 3,
             Role::LargeWriter => Duration::from_secs(1),
+            Role::Reader => READ_INTERVAL,
             Role::Probe => PROBE_INTERVAL,
         };
         // Clients don't act in step.
@@ -271,12 +278,12 @@ impl Client {
             if self.role == Role::Idle {
                 self.ping()?;
             } else {
-                self.write()?;
+                self.request()?;
             }
             self.idle(interval);
         }
         if self.role != Role::Probe {
-            self.write_last()?;
+            self.request_last()?;
         }
         self.shared.observations().lost_writes += usize::try_from(self.counter.wrong)?;
         Ok(())
@@ -299,9 +306,9 @@ impl Client {
         self.shared.is_over.load(Ordering::SeqCst)
     }
 
-    fn write_last(&mut self) -> Result<()> {
+    fn request_last(&mut self) -> Result<()> {
         let began = Instant::now();
-        while !(self.session.is_connected() && self.write()?) {
+        while !(self.session.is_connected() && self.request()?) {
             if began.elapsed() > LAST_WRITE_TIMEOUT {
                 self.shared.observations().is_unavailable = true;
                 break;
@@ -355,6 +362,26 @@ impl Client {
         self.check_expiry(response)?;
         self.record_if_disconnected();
         Ok(())
+    }
+
+    /// Reads or writes, and returns whether that has succeeded.
+    fn request(&mut self) -> Result<bool> {
+        if self.role == Role::Reader {
+            self.read()
+        } else {
+            self.write()
+        }
+    }
+
+    fn read(&mut self) -> Result<bool> {
+        let response = self.session.try_call(op::GET_DATA, &wire::read(&self.node));
+        let has_read = self.check_expiry(response)?.is_some_and(|it| it.error == 0);
+        self.record_if_disconnected();
+        let mut observations = self.shared.observations();
+        observations
+            .acknowledgements
+            .extend(has_read.then(Instant::now));
+        Ok(has_read)
     }
 
     /// Increments the counter, and returns whether that was acknowledged.

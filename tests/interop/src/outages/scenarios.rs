@@ -11,6 +11,7 @@ mod copies;
 mod directories;
 mod failures;
 mod incidents;
+mod links;
 mod members;
 mod operator;
 mod overload;
@@ -28,9 +29,10 @@ pub(super) use slowness::random;
 
 /// The tables in the book. The scenarios that need much CPU time come last, so that they don't
 /// disturb the others.
-pub(super) const GROUPS: [(&str, &[Scenario]); 11] = [
+pub(super) const GROUPS: [(&str, &[Scenario]); 12] = [
     ("Something fails", failures::SCENARIOS),
     ("Something is slow", slowness::SCENARIOS),
+    ("One server has a bad link", links::SCENARIOS),
     ("Copies beside production", copies::SCENARIOS),
     ("Data directories", directories::SCENARIOS),
     ("Restores", restores::SCENARIOS),
@@ -98,6 +100,8 @@ pub(super) struct Scenario {
     /// What RooKeeper must reach even if Apache ZooKeeper doesn't.
     pub(super) goals: &'static [Goal],
     pub(super) servers: u8,
+    /// Whether the last of the servers is an observer.
+    pub(super) has_observer: bool,
     /// Further servers, outside of the ensemble, that the script can start.
     pub(super) spares: u8,
     /// Additional lines of zoo.cfg.
@@ -126,6 +130,7 @@ impl Scenario {
         script: |_| Ok(()),
         goals: &[],
         servers: 3,
+        has_observer: false,
         spares: 0,
         settings: &[],
         session_ms: 10_000,

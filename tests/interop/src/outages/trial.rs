@@ -75,6 +75,9 @@ impl Trial {
         let mut lines = scenario.settings.to_vec();
         lines.extend(scenario.is_sample.then_some(PATIENT_HEARTBEATS));
         let mut cluster = IsolatedCluster::prepare(kind, size, spares, dir, &lines)?;
+        if scenario.has_observer {
+            cluster.make_observer(size)?;
+        }
         cluster.has_default_jvm = scenario.is_precise;
         for id in cluster.ids() {
             let variables = disk_environment(cluster.member(id), preload);
@@ -101,8 +104,13 @@ impl Trial {
     pub(super) fn begin(&mut self) -> Result<u8> {
         let mut running = self.cluster.ids();
         running.retain(|id| self.cluster.member(*id).is_running());
-        running.iter().try_for_each(|id| self.warm_up(*id))?;
-        for (number, server) in running.iter().cycle().take(APPLICATIONS).enumerate() {
+        self.begin_at(&running)
+    }
+
+    /// Like [`Trial::begin`], with clients at only these servers.
+    pub(super) fn begin_at(&mut self, servers: &[u8]) -> Result<u8> {
+        servers.iter().try_for_each(|id| self.warm_up(*id))?;
+        for (number, server) in servers.iter().cycle().take(APPLICATIONS).enumerate() {
             let role = if number < APPLICATIONS / 2 {
                 Role::Writer(WRITE_INTERVAL)
             } else {
@@ -110,7 +118,7 @@ impl Trial {
             };
             self.load.add(&self.cluster, *server, role)?;
         }
-        for server in running {
+        for &server in servers {
             self.load.add(&self.cluster, server, Role::Probe)?;
         }
         pause(LEAD_TIME);

@@ -146,6 +146,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..Scenario::HARMLESS
     },
     Scenario {
+        name: "sudden-write",
+        description: "a follower's client writes 100 KB over idle links of 128 kbit/s",
+        script: write_suddenly,
+        settings: &["4lw.commands.whitelist=*"],
+        ..Scenario::DEFAULT
+    },
+    Scenario {
         name: "growing-backlog",
         description: "a write of 16 KB is followed by more than links of 128 kbit/s can carry",
         script: |trial| {
@@ -317,6 +324,23 @@ fn build_backlog(trial: &mut Trial, server: u8, sizes: &[usize]) -> Result<()> {
     }
     let has_all = writes.all(|(xid, _)| session.receive(xid).is_ok_and(|reply| reply.error == 0));
     trial.require(has_all, "some of the writes fail");
+    Ok(())
+}
+
+/// No other clients run, so neither TCP nor the servers know yet how slow the links are.
+fn write_suddenly(trial: &mut Trial) -> Result<()> {
+    let searches = |trial: &Trial| {
+        Vec::from_iter(
+            ALL.iter()
+                .map(|id| trial.cluster.counter(*id, "looking_count").ok()),
+        )
+    };
+    let leader = trial.cluster.await_leader()?;
+    trial.cluster.network.set_throttled_rate(128)?;
+    trial.cluster.network.throttle(ALL, ALL)?;
+    let (follower, before) = (trial.cluster.others(leader)[0], searches(trial));
+    write_values(trial, follower, 1, 100_000, Duration::from_secs(1))?;
+    trial.require(searches(trial) == before, "a server loses its leader");
     Ok(())
 }
 
