@@ -4,7 +4,7 @@
 //! `scenarios` lists what happens, `trial` runs a scenario with one kind of server, `verdict` compares
 //! the outcomes, and `table` keeps them in the book. `cluster` runs the servers in the namespaces of
 //! `network`, `load` has the clients, and `slowdown` and `delay` make things slow.
-//! `steady` counts elections while nothing fails.
+//! `backlog` overloads one link. `steady` counts elections while nothing fails.
 
 mod backlog;
 mod cluster;
@@ -67,6 +67,9 @@ pub(crate) struct OutagesArgs {
     /// Delay the packets between servers by this much, in each direction
     #[arg(long, value_name = "MS", requires = "steady")]
     delay_ms: Option<u64>,
+    /// Add an observer behind 100 ms and 10 Mbit/s, and write more than that in a burst each minute
+    #[arg(long, requires = "steady", conflicts_with = "delay_ms")]
+    slow_observer: bool,
     /// Keep the logs and data directories after a successful run, too
     #[arg(long)]
     keep: bool,
@@ -105,6 +108,9 @@ pub(crate) fn run(args: &OutagesArgs) -> Result<()> {
     }
     crate::network::isolate_process()?;
     in_work_dir_or_keep("outages", args.keep, |dir| match args.steady {
+        Some(seconds) if args.slow_observer => {
+            steady::run_with_observer(dir, Duration::from_secs(seconds))
+        }
         Some(seconds) => steady::run(dir, Duration::from_secs(seconds), args.delay_ms),
         None => run_scenarios(args, dir),
     })
