@@ -47,6 +47,7 @@ mod streams;
 mod summary;
 mod table;
 mod tls;
+mod trips;
 mod volumes;
 
 /// Compare with Apache ZooKeeper and the null server, goal by goal
@@ -214,6 +215,8 @@ const GROUPS: &[RowGroup] = &[
         &[Kind::Apache, Kind::Roo, Kind::Floor],
         volumes::measure,
     ),
+    group(volumes::LINK_ROWS, BOTH, volumes::with_links),
+    group(&["trips"], BOTH, trips::measure),
     group(&["disk-bytes"], ROO, volumes::disk_bytes),
     group(slow_syncs::ROWS, BOTH, slow_syncs::measure),
     group(&["quorum-reads"], ROO, quorum_reads::measure),

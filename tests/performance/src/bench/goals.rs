@@ -82,6 +82,9 @@ pub(super) const RSS_PER_WATCH: &str = "memory per watch, bytes";
 pub(super) const CPU_PER_CHANGE: &str = "server CPU time per change, us";
 pub(super) const P50_OF_8: &str = "p50 with 8 x 1 / p50 with 1 x 1";
 pub(super) const P50_OF_50: &str = "p50 with 50 x 1 / p50 with 1 x 1";
+pub(super) const LEADER_TRIPS: &str = "one-way trips for a set at the leader";
+pub(super) const FOLLOWER_TRIPS: &str = "one-way trips for a set at a follower";
+pub(super) const SESSION_TRIPS: &str = "one-way trips for a new session at a follower";
 pub(super) const DISK_BYTES: &str = "bytes to disk per set";
 pub(super) const WRITE_P99: &str = "a bystander's write, p99, ms";
 pub(super) const READ_P99: &str = "a bystander's read, p99, ms";
@@ -210,6 +213,9 @@ pub(super) const GOALS: &[Goal] = &[
     goal("volumes-50x1", "the same, compared with the floor on one volume", RATE, Floor, AtLeast(0.7)),
     goal("volumes-random", "three servers on volumes: 1,000 sets a second at random times", P99, Itself, AtMost(8000.0)),
     goal("volumes-random", "the same, compared with the floor on one volume", P99, Floor, AtMost(2.0)),
+    goal("volumes-links-50x1", "three servers on volumes, 1 ms apart: set, 50 x 1", RATE, Apache, AtLeast(2.0)),
+    goal("volumes-links-random", "three servers on volumes, 1 ms apart: 1,000 sets a second at random times", P50, Apache, AtMost(0.7)),
+    goal("volumes-links-random", "three servers on volumes, 1 ms apart: 1,000 sets a second at random times", P99, Apache, AtMost(0.7)),
     goal("disk-bytes", "1,000,000 znodes of production shape: set of 100 B", DISK_BYTES, Itself, AtMost(900.0)),
     goal("cloud-read90-50x10", "three servers, syncs of 2 ms: 90 % get, 10 % set, 50 x 10", RATE, Apache, AtLeast(3.0)),
     goal("cloud-set-50x10", "three servers, syncs of 2 ms: set, 50 x 10", RATE, Apache, AtLeast(3.0)),
@@ -223,7 +229,11 @@ pub(super) const GOALS: &[Goal] = &[
     goal("sync-ensemble", "three servers, syncs of 2 ms: 1,000 sets a second at random times", P99, Apache, AtMost(1.0)),
     goal("sync-links", "three servers 1 ms apart, syncs of 2 ms: set", P50_OF_8, Itself, AtMost(1.15)),
     goal("sync-links", "three servers 1 ms apart, syncs of 2 ms: set", P50_OF_50, Itself, AtMost(1.15)),
-    goal("sync-links", "three servers 1 ms apart, syncs of 2 ms: 1,000 sets a second at random times", P99, Apache, AtMost(1.0)),
+    goal("sync-links", "three servers 1 ms apart, syncs of 2 ms: 1,000 sets a second at random times", P50, Apache, AtMost(0.7)),
+    goal("sync-links", "three servers 1 ms apart, syncs of 2 ms: 1,000 sets a second at random times", P99, Apache, AtMost(0.7)),
+    goal("trips", "three servers 20 ms apart: a lone request", LEADER_TRIPS, Itself, AtMost(2.3)),
+    goal("trips", "three servers 20 ms apart: a lone request", FOLLOWER_TRIPS, Itself, AtMost(2.3)),
+    goal("trips", "three servers 20 ms apart: a lone request", SESSION_TRIPS, Itself, AtMost(2.3)),
     goal("backup", "set, 50 connections x depth 10, saved in a directory", BACKUP_PART, Itself, AtLeast(0.98)),
     goal("metrics", "set, 50 connections x depth 10, with Prometheus", METRICS_PART, Itself, AtLeast(0.98)),
     goal("etcd-put", "set of 1 KB, 50 x 10, compared with etcd's put", PER_CPU, Etcd, AtLeast(20.0)),

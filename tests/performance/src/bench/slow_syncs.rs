@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result};
 
 use super::figures::{Figures, Spread};
-use super::goals::{P50_OF_8, P50_OF_50, P99};
+use super::goals::{P50_OF_8, P50_OF_50};
 use super::hardware::Hardware;
 use super::servers::{Kind, Server};
 use super::{Run, load, streams};
@@ -31,18 +31,18 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
     for (row, count, hardware) in SETUPS.into_iter().filter(|setup| run.wants(setup.0)) {
         let server = Server::start_on(hardware, run.args, kind, count, &[])?;
         streams::warm_up(run, &server)?;
-        let latency = |addresses: &str, options: &str, percentile: &str| {
+        let latency = |addresses: &str, options: &str| {
             let options = format!("write {options} -t {}", run.args.seconds);
             load::run_at(run.args, &server, addresses, &options, &[])
                 .with_context(|| format!("{row} on {kind}"))?
-                .field(&format!("/latency/{percentile}_us"))
+                .field("/latency/p50_us")
         };
 
         // A single client is faster at the leader than at a follower. Most of the others are at
         // followers, so they are compared with the median of all servers.
         let mut alone = Vec::new();
         for address in server.cluster.addresses() {
-            alone.push(latency(&address.to_string(), "-c 1 --warm-up 0.1", "p50")?);
+            alone.push(latency(&address.to_string(), "-c 1 --warm-up 0.1")?);
         }
         let alone = Spread::of(&alone).context("no servers")?.median;
         figures.add(row, kind, P50_US[0], alone);
@@ -52,13 +52,14 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
             ("-c 8", P50_US[1], P50_OF_8),
             ("-c 50", P50_US[2], P50_OF_50),
         ] {
-            let p50 = latency(&all, options, "p50")?;
+            let p50 = latency(&all, options)?;
             figures.add(row, kind, name, p50);
             figures.add(row, kind, ratio, p50 / alone);
         }
 
-        let p99 = latency(&all, RANDOM_WRITES, "p99")?;
-        figures.add(row, kind, P99, p99);
+        // A p99 needs more samples than a median.
+        let options = format!("write {RANDOM_WRITES} -t {}", 4.0 * run.args.seconds);
+        load::run(run.args, &server, &options)?.record(row, kind, figures)?;
     }
     Ok(())
 }

@@ -41,6 +41,9 @@ const VOLUMES: &[Line] = &[
     line(("volumes-50x1", RATE), "Writes per second", "50 clients").in_chart(),
     line(("volumes-50x1", P99), "Write latency, p99", "50 clients").in_chart(),
     line(("volumes-random", P99), "Write latency, p99", "1,000 a second").in_chart(),
+    line(("volumes-links-50x1", RATE), "Writes per second", "50 clients, 1 ms between the servers"),
+    line(("volumes-links-random", P50), "Write latency, median", "1,000 a second, 1 ms between the servers"),
+    line(("volumes-links-random", P99), "Write latency, p99", "1,000 a second, 1 ms between the servers"),
 ];
 
 /// A library delays the syncs.

@@ -11,17 +11,19 @@ use super::hardware::Hardware;
 use super::servers::{Kind, Server};
 use super::{Run, load, streams};
 
-/// Each row's name, load, and length in multiples of `--seconds`.
-const LOADS: [(&str, &str, f64); 2] = [
-    ("volumes-50x1", "-c 50 -d 1", 8.0),
-    ("volumes-random", "-c 50 -d 10 --rate 1000 --poisson", 24.0),
+/// Each load, and its length in multiples of `--seconds`.
+const LOADS: [(&str, f64); 2] = [
+    ("-c 50 -d 1", 8.0),
+    ("-c 50 -d 10 --rate 1000 --poisson", 24.0),
 ];
 
-pub(super) const ROWS: &[&str] = &[LOADS[0].0, LOADS[1].0];
+/// The rows of these loads, with direct links and with 1 ms between the servers.
+pub(super) const ROWS: &[&str] = &["volumes-50x1", "volumes-random"];
+pub(super) const LINK_ROWS: &[&str] = &["volumes-links-50x1", "volumes-links-random"];
 
-fn start_warm(run: &Run<'_>, kind: Kind) -> Result<Server> {
+fn start_warm(run: &Run<'_>, kind: Kind, hardware: Hardware) -> Result<Server> {
     let count = if kind == Kind::Floor { 1 } else { 3 };
-    let server = Server::start_on(Hardware::VOLUMES, run.args, kind, count, &[])?;
+    let server = Server::start_on(hardware, run.args, kind, count, &[])?;
     streams::warm_up_compiler(run, &server)?;
     // A server adapts its files to the load.
     load::run(
@@ -33,10 +35,24 @@ fn start_warm(run: &Run<'_>, kind: Kind) -> Result<Server> {
 }
 
 pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
-    let server = start_warm(run, kind)?;
-    for (row, options, length) in LOADS.into_iter().filter(|it| run.wants(it.0)) {
+    let server = start_warm(run, kind, Hardware::VOLUMES)?;
+    run_loads(run, &server, ROWS, figures)
+}
+
+pub(super) fn with_links(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
+    let server = start_warm(run, kind, Hardware::VOLUMES.with_slow_links())?;
+    run_loads(run, &server, LINK_ROWS, figures)
+}
+
+fn run_loads(
+    run: &Run<'_>,
+    server: &Server,
+    rows: &[&'static str],
+    figures: &mut Figures,
+) -> Result<()> {
+    for (row, (options, length)) in rows.iter().zip(LOADS).filter(|it| run.wants(it.0)) {
         let options = format!("write {options} -t {}", length * run.args.seconds);
-        load::run(run.args, &server, &options)?.record(row, kind, figures)?;
+        load::run(run.args, server, &options)?.record(row, server.kind, figures)?;
     }
     Ok(())
 }
