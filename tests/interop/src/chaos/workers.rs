@@ -37,6 +37,13 @@ pub(super) const EPHEMERAL_ROOT: &str = "/chaos/ephemerals";
 /// Timeout of the sessions that must not expire.
 pub(super) const TIMEOUT_MS: i32 = 12_000;
 
+/// Timeout of a session that is idle while its worker waits for another one.
+const IDLE_TIMEOUT_MS: i32 = 40_000;
+
+/// The number of writes after which a pair of sessions moves, and how long a move may take.
+const WRITES_PER_MOVE: usize = 20;
+const MOVE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The number of nodes that a worker keeps before it deletes the oldest.
 const MAX_NODES: usize = 50;
 
@@ -85,6 +92,7 @@ type Work = fn(&Context, &str, Random) -> Result<()>;
 /// The kinds of workers and the number of each.
 const WORKERS: &[(&str, usize, Work)] = &[
     ("writer", 4, write_registers),
+    ("cross-reader", 2, write_and_read_elsewhere),
     ("creator", 2, create_and_delete),
     ("counter", 2, count),
     ("locker", 3, lock_and_unlock),
@@ -216,6 +224,36 @@ fn write_registers(context: &Context, name: &str, mut random: Random) -> Result<
     }
     session.close()?;
     Ok(())
+}
+
+/// Writes at one server, and immediately syncs and reads at another. A follower may acknowledge a
+/// write before any other server knows that it's committed.
+fn write_and_read_elsewhere(context: &Context, name: &str, mut random: Random) -> Result<()> {
+    let mut sessions = [(); 2].map(|()| context.session_with(IDLE_TIMEOUT_MS, &mut random));
+    let mut servers = context.clients.clone();
+    for count in (0_usize..).take_while(|_| !context.is_over()) {
+        if count.is_multiple_of(WRITES_PER_MOVE) {
+            random.shuffle(&mut servers);
+            for (session, server) in sessions.iter_mut().zip(&servers) {
+                session.disconnect();
+                // After other errors, the next request connects to any server.
+                match session.try_connect(*server, MOVE_TIMEOUT, MOVE_TIMEOUT) {
+                    Err(error) if error.is::<SessionExpired>() => return Err(error),
+                    _ => {}
+                }
+            }
+        }
+        let [writer, reader] = &mut sessions;
+        let path = register(random.below(REGISTERS));
+        set(context, writer, &path, &format!("{name}-{count}"))?;
+        let floor = context.ledger.floor(&path);
+        let (data, stat) = reader.synced(|it| data_of(it, &wire::read(&path)))?;
+        context
+            .ledger
+            .was_read(&path, &data, stat.version, stat.mzxid, floor)?;
+        context.random_pause(&mut random);
+    }
+    sessions.into_iter().try_for_each(Session::close)
 }
 
 /// Creates nodes with unique names and deletes them later.
