@@ -1,7 +1,7 @@
 //! A TCP proxy in front of a server. Tests can cut its connections, refuse new ones, delay data, and
 //! drop a chosen request or reply of a client.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
@@ -53,7 +53,9 @@ struct ProxyState {
     /// The latency of new connections, in each direction.
     latency: Duration,
     admitted: u64,
-    connections: HashMap<u64, [TcpStream; 2]>,
+    connections: BTreeMap<u64, [TcpStream; 2]>,
+    /// The only connection that is cut, stalled or slowed down; `None` means all.
+    target: Option<u64>,
     /// Operations with the faults of their next requests, in order.
     faults: VecDeque<(i32, Fault)>,
     /// Chooses the faults of the other requests by their operation.
@@ -64,15 +66,22 @@ struct ProxyState {
 }
 
 impl ProxyState {
+    fn affects(&self, connection: u64) -> bool {
+        self.target.is_none_or(|target| target == connection)
+    }
+
     fn cut(&mut self) {
-        for stream in self.connections.drain().flat_map(|(_, streams)| streams) {
+        let all = std::mem::take(&mut self.connections).into_iter();
+        let (cut, kept) = all.partition(|(number, _)| self.affects(*number));
+        self.connections = kept;
+        for stream in cut.into_values().flatten() {
             // The peer may have closed the connection already.
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
     fn block(&mut self) {
-        self.is_blocked = true;
+        (self.is_blocked, self.target) = (true, None);
         self.cut();
     }
 
@@ -159,15 +168,17 @@ impl Shared {
                 state.dropped += 1;
                 break;
             }
-            while state.is_stalled || (fault.is_some() && state.holds_replies) {
+            while (state.is_stalled && state.affects(number))
+                || (fault.is_some() && state.holds_replies)
+            {
                 state = self
                     .changed
                     .wait(state)
                     .unwrap_or_else(PoisonError::into_inner);
             }
-            let delay = state.delay;
+            let (delay, is_affected) = (state.delay, state.affects(number));
             drop(state);
-            if !delay.is_zero() {
+            if is_affected && !delay.is_zero() {
                 pause(delay);
             }
             send(chunk)?;
@@ -272,6 +283,13 @@ impl Proxy {
         })
     }
 
+    /// Until [`Proxy::open`], limits [`Proxy::cut`], [`Proxy::slow`] and [`Proxy::stall`] to one of
+    /// the open connections. `index` counts from the oldest, and wraps around.
+    pub fn single_out(&self, index: usize) {
+        let mut state = self.shared.state();
+        state.target = state.connections.keys().cycle().nth(index).copied();
+    }
+
     /// Cuts all connections.
     pub fn cut(&self) {
         self.shared.state().cut();
@@ -303,7 +321,7 @@ impl Proxy {
     /// Accepts connections, and forwards all data at full speed again.
     pub fn open(&self) {
         let mut state = self.shared.state();
-        (state.is_blocked, state.holds_replies) = (false, false);
+        (state.is_blocked, state.holds_replies, state.target) = (false, false, None);
         drop(state);
         self.slow(Duration::ZERO);
     }
@@ -385,6 +403,17 @@ mod tests {
         order(&proxy, b"o");
         let mut fourth = TcpStream::connect(proxy.address).unwrap();
         assert!(responses(&mut fourth));
+    }
+
+    #[test]
+    fn a_fault_of_one_connection_spares_the_others() {
+        let proxy = Proxy::start(echo()).unwrap();
+        let [mut first, mut second] = [(); 2].map(|()| TcpStream::connect(proxy.address).unwrap());
+        assert!(responses(&mut first) && responses(&mut second));
+        proxy.single_out(1);
+        proxy.stall();
+        proxy.cut();
+        assert!(responses(&mut first) && !responses(&mut second));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use roo_testkit::cluster::{Cluster, Member};
-
+use roo_testkit::proxy::Proxy;
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 
@@ -41,6 +41,13 @@ pub(super) const FAULTS: &[Fault] = &[
         it.at_leader(Nemesis::stall)
     }),
     ("stall one link in one direction", Nemesis::stall_one),
+    ("cut single connections", |it| it.at_connections(Proxy::cut)),
+    ("stall single connections", |it| {
+        it.at_connections(Proxy::stall)
+    }),
+    ("slow single connections", |it| {
+        it.at_connections(|proxy| proxy.slow(Duration::from_millis(150)))
+    }),
     ("slow links", Nemesis::slow_links),
     ("slow links, and kill the leader", Nemesis::slow_and_kill),
     ("empty a follower", |it| it.at_follower(Nemesis::empty)),

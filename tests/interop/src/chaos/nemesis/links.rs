@@ -5,8 +5,11 @@ use std::time::Duration;
 use anyhow::Result;
 use roo_testkit::proxy::Proxy;
 
-use super::Nemesis;
+use super::{Nemesis, Roles};
 use crate::network::Network;
+
+/// A follower has up to this many connections to its leader, of which two make up its link.
+const CONNECTIONS: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkFault {
@@ -40,6 +43,31 @@ impl Nemesis {
     pub(super) fn isolate(&self, server: usize, fault: LinkFault) -> Result<()> {
         let mut others = (0..self.cluster.size()).filter(|it| *it != server);
         others.try_for_each(|other| self.break_link(server, other, fault))
+    }
+
+    /// Applies a fault to each of a follower's connections to the leader in turn, while the others
+    /// work. A network drops the connection's packets, whatever the fault.
+    pub(super) fn at_connections(&mut self, fault: fn(&Proxy)) -> Result<()> {
+        for index in 0..CONNECTIONS {
+            let Roles { leader, followers } = self.await_complete()?;
+            let follower = self.random.pick(&followers);
+            if let Some(network) = &self.network {
+                let (from, to) = (self.cluster[follower].id.try_into()?, &self.cluster[leader]);
+                if let Some(port) = network
+                    .connections(from, to.peers())?
+                    .keys()
+                    .cycle()
+                    .nth(index)
+                {
+                    network.drop_connection(from, *port, to.id.try_into()?)?;
+                }
+            } else if let Some(proxy) = self.cluster.between(follower, leader).next() {
+                proxy.single_out(index);
+                fault(proxy);
+            }
+            self.heal_after(200, 3_000)?;
+        }
+        Ok(())
     }
 
     pub(super) fn slow_down(&mut self) -> Result<()> {
