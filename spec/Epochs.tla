@@ -29,7 +29,7 @@ VARIABLES
     leaders,   \* for each epoch: how many leaders have finished its discovery,
     initial,   \* its initial history,
     proposed,  \* its leader's history,
-    committed, \* how much of it that leader has committed,
+    committed, \* how much of it any server has committed,
     acked,     \* and what each server has acknowledged in it
     faults     \* the number of faults so far
 
@@ -157,7 +157,9 @@ Rivals(s) == {l \in Servers : s \in Senders(promises[l]) /\ accepted[l] > accept
 \* The synchronisation will cover everything that the leader has proposed by now.
 Connect(s, e, waited) ==
     /\ recovering[s] /\ e >= accepted[s]
-    /\ LET target == IF Bug = "forgotten acknowledgement" THEN committed[e] ELSE proposed[e]
+    /\ LET target == CASE Bug = "forgotten acknowledgement" -> committed[e]
+                       [] Bug = "resumed recovery" /\ Epoch(last[s]) = e -> last[s]
+                       [] OTHER -> proposed[e]
        IN link' = [link EXCEPT ![s] = [NoLink EXCEPT !.epoch = e, !.waited = waited, !.target = target]]
     /\ promises' = [l \in Servers |->
            IF l = s \/ (waited /\ l \in Rivals(s) /\ Bug # "no wait") THEN {} ELSE promises[l]]
@@ -196,7 +198,7 @@ CommonPoint(s, e) == Floor(proposed[e], last[s])
 Acknowledge(s, e, z) == acked' = [acked EXCEPT ![e][s] = Max({@, z})]
 
 \* After TRUNC, SNAP or records, or a part of them, the history on the disk of s ends at z.
-\* A server that has adopted the epoch acknowledges it.
+\* A server that has adopted the epoch acknowledges it. It keeps all records that the leader has.
 Log(s, e, z) ==
     /\ Learns(s, e)
     /\ Contains(proposed[e], z) \/ Contains(last[s], z)
@@ -205,17 +207,8 @@ Log(s, e, z) ==
     /\ IF current[s] = e /\ ~recovering[s] THEN Acknowledge(s, e, z) ELSE UNCHANGED acked
     /\ UNCHANGED <<accepted, current, recovering, had, promises, link, witnessed, epochs, faults>>
 
-\* s has reconnected. The leader has forgotten its acknowledgements, and sent TRUNC to what was
-\* committed then. Anything that it has committed since has a quorum without s.
-Retract(s, e, z) ==
-    /\ Learns(s, e) /\ committed[e] # None
-    /\ Contains(last[s], z) /\ initial[e] <= z /\ z < CommonPoint(s, e)
-    /\ last' = [last EXCEPT ![s] = z]
-    /\ acked' = [acked EXCEPT ![e][s] = Min({@, z})]
-    /\ HasQuorum(acked'[e], committed[e])
-    /\ UNCHANGED <<accepted, current, recovering, had, promises, link, witnessed, epochs, faults>>
-
 \* s sets currentEpoch, ends its recovery, and acknowledges NEWLEADER.
+\* An intact server only needs the initial history, so it may resume without the newest records.
 Adopt(s, e) ==
     LET target == Max({initial[e], link[s].target})
         isComplete == Contains(proposed[e], last[s]) /\ last[s] >= target
@@ -238,7 +231,8 @@ Propose(e, z) ==
     /\ proposed' = [proposed EXCEPT ![e] = z]
     /\ UNCHANGED <<disk, promises, link, witnessed, leaders, initial, committed, acked, faults>>
 
-\* The first commit of an epoch establishes it.
+\* The first commit of an epoch establishes it. The leader or a follower may be the first to know
+\* of the quorum; see Commits.tla.
 Commit(e, z) ==
     /\ z > committed[e] /\ HasQuorum(acked[e], z)
     /\ committed' = [committed EXCEPT ![e] = z]
@@ -338,8 +332,7 @@ Broadcast ==
     \E e \in Epochs :
         \/ \E s \in Servers : Learns(s, e) /\
             \/ (current[s] < e \/ recovering[s]) /\ Adopt(s, e)
-            \/ \E z \in (Prefixes(proposed[e]) \cup Prefixes(last[s])) \ {last[s]} :
-                   Log(s, e, z) \/ Retract(s, e, z)
+            \/ \E z \in (Prefixes(proposed[e]) \cup Prefixes(last[s])) \ {last[s]} : Log(s, e, z)
         \/ \E z \in {acked[e][s] : s \in Servers} : Commit(e, z)
         \/ Cardinality(Records) < MaxRecords /\ Propose(e, Max({proposed[e], Zxid(e, 0)}) + 1)
 

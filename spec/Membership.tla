@@ -19,12 +19,13 @@ CONSTANTS
 
 VARIABLES
     accepted, current, log, inForce, \* on each server's disk
-    leaders,  \* for each epoch: who has finished its discovery,
-    history,  \* its leader's history,
-    initial,  \* how many of these records it began with,
-    committed \* and how many that leader has committed
+    leaders,   \* for each epoch: who has finished its discovery,
+    history,   \* its leader's history,
+    initial,   \* how many of these records it began with,
+    committed, \* how many that leader has committed,
+    early      \* and how many a follower has, if that is more; otherwise 0
 
-vars == <<accepted, current, log, inForce, leaders, history, initial, committed>>
+vars == <<accepted, current, log, inForce, leaders, history, initial, committed, early>>
 
 Servers == First \cup UNION Targets
 Epochs == 1..MaxEpoch
@@ -53,6 +54,7 @@ Init ==
     /\ history = [e \in Epochs |-> <<>>]
     /\ initial = [e \in Epochs |-> 0]
     /\ committed = [e \in Epochs |-> IF e = 1 THEN 0 ELSE None]
+    /\ early = [e \in Epochs |-> 0]
 
 -----------------------------------------------------------------------------
 (* Discovery *)
@@ -81,11 +83,11 @@ Lead(l, set) ==
     /\ leaders' = [leaders EXCEPT ![e] = @ \cup {l}]
     /\ history' = [history EXCEPT ![e] = log[l]]
     /\ initial' = [initial EXCEPT ![e] = Len(log[l])]
-    /\ UNCHANGED <<log, committed>>
+    /\ UNCHANGED <<log, committed, early>>
 
 Join(s, l, e) ==
     /\ accepted[s] < e /\ Inform({s}, l, e)
-    /\ UNCHANGED <<current, log, leaders, history, initial, committed>>
+    /\ UNCHANGED <<current, log, leaders, history, initial, committed, early>>
 
 -----------------------------------------------------------------------------
 (* Synchronisation and broadcast *)
@@ -103,7 +105,7 @@ Log(s, e) ==
     /\ IF n > shared /\ history[e][n].voters # {} /\ Bug # "skipped ensemble"
        THEN inForce' = [inForce EXCEPT ![s] = Newer(@, history[e][n].under)]
        ELSE UNCHANGED inForce
-    /\ UNCHANGED <<accepted, leaders, history, initial, committed>>
+    /\ UNCHANGED <<accepted, leaders, history, initial, committed, early>>
 
 \* s learns of a commit, or gets LEADERINFO on a new link.
 Activate(s, l, e) ==
@@ -111,7 +113,7 @@ Activate(s, l, e) ==
     /\ \E i \in 1..committed[e] :
            /\ history[e][i].voters # {} /\ history[e][i].zxid > inForce[s].version
            /\ inForce' = [inForce EXCEPT ![s] = Ensemble(history[e][i])]
-    /\ UNCHANGED <<accepted, current, log, leaders, history, initial, committed>>
+    /\ UNCHANGED <<accepted, current, log, leaders, history, initial, committed, early>>
 
 Records == UNION {{history[e][i].zxid : i \in DOMAIN history[e]} : e \in Epochs}
 
@@ -121,16 +123,20 @@ Propose(l, e, voters) ==
     /\ voters # inForce[l].voters
     /\ voters = {} \/ Latest(inForce[l], history[e]) = inForce[l] \/ Bug = "two changes"
     /\ history' = [history EXCEPT ![e] = Append(@, record)]
-    /\ UNCHANGED <<accepted, current, log, inForce, leaders, initial, committed>>
+    /\ UNCHANGED <<accepted, current, log, inForce, leaders, initial, committed, early>>
 
-\* The first commit of an epoch establishes it. A follower acknowledges a later record only after
-\* it has seen the commits that were sent before it.
+\* The servers that have logged n records. Even a follower that is behind gets the commit of an
+\* ensemble before the records that were proposed under it.
+Acks(e, n, under) ==
+    {s \in Servers : /\ accepted[s] = e /\ current[s] = e /\ Len(log[s]) >= n
+                     /\ inForce[s].version >= under.version \/ Bug = "records before activation"}
+
+\* The first commit of an epoch establishes it.
 Commit(l, e) ==
     LET isFirst == committed[e] = None
         n == IF isFirst THEN initial[e] ELSE committed[e] + 1
         under == IF isFirst THEN inForce[l] ELSE history[e][n].under
-        acks == {s \in Servers : /\ accepted[s] = e /\ current[s] = e /\ Len(log[s]) >= n
-                                 /\ inForce[s].version >= under.version}
+        acks == Acks(e, n, under)
     IN
     /\ n <= Len(history[e])
     /\ IsQuorum(acks, Latest(inForce[l], history[e]))
@@ -138,13 +144,26 @@ Commit(l, e) ==
        \/ Bug = "new quorum commits"
     /\ committed' = [committed EXCEPT ![e] = n]
     /\ inForce' = [inForce EXCEPT ![l] = Latest(@, Prefix(history[e], n))]
+    /\ early' = [early EXCEPT ![e] = IF @ > n THEN @ ELSE 0]
     /\ UNCHANGED <<accepted, current, log, leaders, history, initial>>
+
+\* s commits n records after a DURABLE, which may be older than a later proposal of a change.
+\* A change lasts until all records that were proposed under the old ensemble are committed.
+CommitAt(s, l, e, n) ==
+    /\ {s, l} \subseteq Acks(e, n, history[e][n].under) /\ IsQuorum({s, l}, inForce[l])
+    /\ Latest(inForce[l], Prefix(history[e], n)) = inForce[l] \/ Bug = "announced in a change"
+    /\ history[e][committed[e] + 1].under = inForce[l] \/ Bug = "announced after a change"
+    /\ early' = [early EXCEPT ![e] = Max({@, n})]
+    /\ inForce' = [inForce EXCEPT ![s] = Latest(@, SubSeq(history[e], committed[e] + 1, n))]
+    /\ UNCHANGED <<accepted, current, log, leaders, history, initial, committed>>
 
 Leading(l, e) ==
     \/ \E s \in Servers : Join(s, l, e) \/ Log(s, e) \/ Activate(s, l, e)
     \* A leader that has lost its vote stops.
     \/ /\ l \in inForce[l].voters
        /\ \/ Commit(l, e)
+          \/ /\ committed[e] # None
+             /\ \E s \in Servers \ {l}, n \in committed[e] + 1..Len(history[e]) : CommitAt(s, l, e, n)
           \/ /\ committed[e] # None /\ Cardinality(Records) < MaxRecords
              /\ \E voters \in Targets \cup {{}} : Propose(l, e, voters)
 
@@ -162,5 +181,5 @@ OneLeaderPerEpoch == \A e \in Epochs : Cardinality(leaders[e]) <= 1
 
 LeaderCompleteness ==
     \A e \in Epochs : \A later \in e + 1..MaxEpoch :
-        leaders[later] # {} => Shared(history[e], history[later]) >= committed[e]
+        leaders[later] # {} => Shared(history[e], history[later]) >= Max({committed[e], early[e]})
 =============================================================================

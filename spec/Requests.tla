@@ -147,17 +147,18 @@ Resubmit(before) ==
     /\ link' = before \o [i \in DOMAIN kept |-> Write(kept[i])]
     /\ role' = "following"
 
-\* UPTODATE. The new link has replaced the old one.
+\* UPTODATE. The new link has replaced the old one. In the same epoch, the learner may be behind.
 Join ==
     /\ role = "looking" /\ sameEpoch' = TRUE
-    /\ applied = committed \/ (~sameEpoch /\ Bug = "early resubmission")
+    /\ applied = committed \/ sameEpoch \/ Bug = "early resubmission"
     /\ IF sameEpoch /\ (\E i \in DOMAIN queue : queue[i].forwarded) /\ Bug # "no barrier"
        THEN role' = "waiting" /\ link' = <<Message("sync", None, 0)>> /\ UNCHANGED queue
        ELSE Resubmit(<<>>)
     /\ UNCHANGED <<client, leader, barrier, applied, attached, misled, breaks>>
 
 Synced ==
-    /\ barrier # None /\ applied >= barrier /\ barrier' = None
+    /\ barrier # None /\ barrier' = None
+    /\ applied >= barrier \/ (committed >= barrier /\ Bug = "barrier before commits")
     /\ Resubmit(link)
     /\ UNCHANGED <<client, leader, sameEpoch, applied, attached, misled, breaks>>
 

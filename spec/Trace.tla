@@ -20,9 +20,13 @@ Arg(i) == Step[i + 2]
 ZxidArg(i) == IF Arg(i + 1) = 0 /\ Arg(i) > 0 THEN initial[Arg(i)] ELSE Zxid(Arg(i), Arg(i + 1))
 PositionArg(i) == <<Arg(i), ZxidArg(i + 1)>>
 
-Writes(e, z) == Log(S, e, z) \/ Retract(S, e, z) \/ Fetch(S, z)
+Writes(e, z) == Log(S, e, z) \/ Fetch(S, z)
 \* A server acts on the knowledge that z is committed in epoch e.
 Commits(e, z) == IF z > committed[e] THEN Commit(e, Max({z, initial[e]})) ELSE UNCHANGED vars
+\* Until e is established, a learner may only deliver what an earlier epoch has committed.
+Delivers(e, z) ==
+    /\ Contains(proposed[e], z)
+    /\ IF HasQuorum(acked[e], initial[e]) THEN Commits(e, z) ELSE IsCommitted(z) /\ UNCHANGED vars
 Exists(z) == z = 0 \/ (z > 0 /\ z <= proposed[Epoch(z)])
 
 \* A server only learns later which epoch it has connected to.
@@ -65,7 +69,7 @@ Action ==
       [] Kind = "adopt" -> Adopt(S, Arg(1))
       [] Kind = "propose" -> e = Arg(1) /\ Propose(e, ZxidArg(1))
       [] Kind = "ack" -> acked[e][S] >= ZxidArg(1) /\ Confirm({S}, e)
-      [] Kind = "deliver" -> Contains(proposed[e], ZxidArg(1)) /\ Commits(e, ZxidArg(1))
+      [] Kind = "deliver" -> Delivers(e, ZxidArg(1))
       [] Kind = "serve" -> current[S] = Arg(1) /\ ~recovering[S] /\ Commits(Arg(1), initial[Arg(1)])
 
 TraceInit == InitAt(0) /\ trace \in DOMAIN Traces /\ at = 1

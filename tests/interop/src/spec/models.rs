@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 
-use self::Model::{Directories, Epochs, Leases, Membership, Requests, Storage};
+use self::Model::{Commits, Directories, Epochs, Leases, Membership, Requests, Storage};
 use super::tlc::{Check, Outcome, source};
 use super::trace::{self, Trace};
 
@@ -24,6 +24,8 @@ enum Model {
     Leases([u8; 2]),
     /// `Requests.tla`: requests, moves of the session and lost links.
     Requests([u8; 3]),
+    /// `Commits.tla`: voters and records.
+    Commits([u8; 2]),
 }
 
 /// How many servers there are, and which of them may lead and may have faults.
@@ -82,6 +84,8 @@ const SMALL: &[Model] = &[
     Directories(THREE.all, DETECTABLE, [2, 2, 1]),
     Directories(THREE.all, SPLITTING, [2, 1, 1]),
     Leases([12, 1]),
+    Commits([3, 2]),
+    Commits([5, 2]),
     Requests([2, 1, 2]),
 ];
 
@@ -106,6 +110,9 @@ const LARGE: &[Model] = &[
 const COMPLETENESS: &str = "LeaderCompleteness";
 const ONE_LEADER: &str = "OneLeaderPerEpoch";
 const ENDS_FIRST: &str = "ConnectionEndsFirst";
+const NO_LATE_LEASE: &str = "NoLeaseAfterTheEnd";
+const ON_A_QUORUM: &str = "SeenIsOnAQuorum";
+const LINEARIZABLE: &str = "ReadsAreLinearizable";
 
 /// A value of `Bug`, and the invariant that it violates.
 type Bug = (&'static str, &'static str);
@@ -123,6 +130,10 @@ const BUGS: &[(Model, &[Bug])] = &[
     (
         Epochs(THREE_AND_ONE, &["disk"], [3, 1, 1]),
         &[("kept epoch", COMPLETENESS)],
+    ),
+    (
+        Epochs(THREE_AND_ONE, &["log"], [2, 2, 1]),
+        &[("resumed recovery", COMPLETENESS)],
     ),
     (
         Epochs(THREE, &["log"], [2, 1, 2]),
@@ -182,6 +193,8 @@ const BUGS: &[(Model, &[Bug])] = &[
         &[
             ("older ensemble", COMPLETENESS),
             ("no outgoing quorum", COMPLETENESS),
+            ("announced after a change", COMPLETENESS),
+            ("records before activation", COMPLETENESS),
         ],
     ),
     (
@@ -189,6 +202,7 @@ const BUGS: &[(Model, &[Bug])] = &[
         &[
             ("skipped ensemble", ONE_LEADER),
             ("two changes", COMPLETENESS),
+            ("announced in a change", COMPLETENESS),
         ],
     ),
     (
@@ -236,6 +250,15 @@ const BUGS: &[(Model, &[Bug])] = &[
             ("lost report", ENDS_FIRST),
             ("no promise", ENDS_FIRST),
             ("no new timeout", ENDS_FIRST),
+            ("unreported handshake", ENDS_FIRST),
+            ("unreported answer", ENDS_FIRST),
+            ("handshake without lease", ENDS_FIRST),
+            ("no notice", NO_LATE_LEASE),
+            ("single notice", NO_LATE_LEASE),
+            ("overtaken notice", NO_LATE_LEASE),
+            ("notice needs an owner", NO_LATE_LEASE),
+            ("handshake ignores notice", NO_LATE_LEASE),
+            ("unknown means ended", "NoFalseNotice"),
         ],
     ),
     (Leases([12, 1]), &[("revived lease", ENDS_FIRST)]),
@@ -244,9 +267,24 @@ const BUGS: &[(Model, &[Bug])] = &[
         &[
             ("early resubmission", "AtMostOnce"),
             ("no barrier", "AtMostOnce"),
+            ("barrier before commits", "AtMostOnce"),
         ],
     ),
     (Requests([2, 1, 1]), &[("silent move", "InOrder")]),
+    (
+        Commits([3, 1]),
+        &[
+            ("own disk only", ON_A_QUORUM),
+            ("other disk only", ON_A_QUORUM),
+            ("early announcement", ON_A_QUORUM),
+            ("truncated delivery", "DeliveredIsKept"),
+            ("unannounced index", LINEARIZABLE),
+            ("index of a link", LINEARIZABLE),
+            ("sync without proposals", LINEARIZABLE),
+            ("answer before commits", LINEARIZABLE),
+        ],
+    ),
+    (Commits([5, 1]), &[("two of five", ON_A_QUORUM)]),
 ];
 
 /// Bugs that need five servers and too long a search. Each has a trace in `spec/scenarios`, which
@@ -266,6 +304,8 @@ pub(super) fn small() -> Result<Vec<Check>> {
         checks.push(trace::check(&scenario, bug, loss));
         checks.push(trace::check(&scenario, "none", Outcome::Rejected));
     }
+    let valid = [Trace::read(&source().join("scenarios/slow-links.trace"))?];
+    checks.push(trace::check(&valid, "none", Outcome::Holds));
     Ok(checks)
 }
 
@@ -331,7 +371,12 @@ impl Model {
             Leases([timeout, renewals]) => (
                 "Leases",
                 format!("Timeout={timeout} MaxRenewals={renewals}"),
-                ENDS_FIRST,
+                "ConnectionEndsFirst NoLeaseAfterTheEnd NoFalseNotice",
+            ),
+            Commits([voters, records]) => (
+                "Commits",
+                format!("Voters={voters} MaxRecords={records}"),
+                "SeenIsOnAQuorum DeliveredIsKept ReadsAreLinearizable",
             ),
             Requests([requests, moves, breaks]) => (
                 "Requests",

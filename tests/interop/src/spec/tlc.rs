@@ -15,7 +15,7 @@ use crate::clients::programs::environment;
 /// How many lines of TLC's output explain a failure.
 const LAST_LINES: usize = 30;
 
-const MODULES: [&str; 8] = [
+const MODULES: [&str; 9] = [
     "Zxids",
     "Storage",
     "Epochs",
@@ -23,6 +23,7 @@ const MODULES: [&str; 8] = [
     "Directories",
     "Leases",
     "Requests",
+    "Commits",
     "Trace",
 ];
 
