@@ -46,6 +46,8 @@ pub struct Client {
     synced: Zxid,
     heard: u64,
     sent: u64,
+    /// It does nothing before this time, like a process that is paused.
+    sleeps_until: u64,
     /// Whether it accepts a read-only server.
     may_only_read: bool,
     /// Whether its server is read-only, that is, has no leader.
@@ -55,6 +57,8 @@ pub struct Client {
     /// The version of the newest ensemble that it was shown.
     ensemble: i64,
     subscriber: subscriber::Subscriber,
+    /// Whether it sends nothing but pings.
+    pub only_pings: bool,
     /// Writes that were answered.
     pub done: u64,
     /// Sessions that expired.
@@ -105,6 +109,9 @@ impl World {
         let us = self.rng.between(100, most);
         self.after(us, SimEvent::ClientTurn { client: at });
         self.subscribe(at);
+        if self.sleeps(at) {
+            return;
+        }
         let silent = self.now.saturating_sub(self.clients[at].heard);
         let timeout = self.timeout_ms() * 1000;
         let client = &self.clients[at];
@@ -118,7 +125,8 @@ impl World {
             let is_idle = self.now.saturating_sub(client.sent) > timeout / 3;
             // A client of a read-only server looks for another one.
             let is_leaving = client.is_read_only && self.rng.chance(100);
-            let only_pings = self.is_stormy && self.options.has_idle_clients && at % 2 == 1;
+            let only_pings = client.only_pings
+                || (self.is_stormy && self.options.has_idle_clients && at % 2 == 1);
             if is_leaving || (self.is_stormy && self.rng.chance(5)) {
                 self.hang_up_client(conn);
             } else if !self.is_quiet && !only_pings && client.asked.len() < 3 {
@@ -127,6 +135,25 @@ impl World {
                 self.send_up(conn, request(XID_PING, op_code::PING, &[]));
             }
         }
+    }
+
+    /// Whether a client skips its turn. It wakes up at about the time when its session expires.
+    fn sleeps(&mut self, at: usize) -> bool {
+        let timeout = self.timeout_ms() * 1000;
+        let client = &mut self.clients[at];
+        if self.is_stormy && client.sleeps_until > self.now {
+            client.heard = self.now;
+            return true;
+        }
+        if client.is_connected && self.rng.chance(self.options.client_sleeps) {
+            client.sleeps_until = self.now + self.rng.between(timeout, timeout * 3 / 2);
+        }
+        false
+    }
+
+    /// The server to which a client is connected.
+    pub(crate) fn server_of(&self, client: usize) -> Option<usize> {
+        Some(self.conns.get(&self.clients[client].conn?)?.server)
     }
 
     fn connect(&mut self, at: usize) {

@@ -24,7 +24,9 @@ pub enum Fault {
     Partition,
     /// The packets flow again.
     Heal { ways: Vec<(usize, usize)> },
-    /// A link is reset.
+    /// One direction of a connection carries nothing for a while.
+    ConnectionStall,
+    /// A connection is reset.
     Reset,
     /// A clock runs at another rate, and the wall clock jumps by up to a day.
     Skew,
@@ -60,6 +62,7 @@ impl World {
             Fault::Pause,
             Fault::Partition,
             Fault::Reset,
+            Fault::ConnectionStall,
             Fault::Skew,
             Fault::DiskFailure,
             Fault::Stall,
@@ -82,7 +85,9 @@ impl World {
             Fault::Crash => options.crashes,
             Fault::Pause => options.pauses,
             Fault::Partition => options.partition_rate().0,
-            Fault::Reset => options.resets,
+            // Half of them hit a heartbeat connection.
+            Fault::Reset => 2 * options.resets,
+            Fault::ConnectionStall => options.connection_stalls,
             Fault::Skew => options.skews,
             Fault::DiskFailure => options.disk_failures,
             Fault::Stall => options.stalls,
@@ -132,13 +137,8 @@ impl World {
             }
             Fault::Partition => self.begin_partition(),
             Fault::Heal { ways } => self.heal(&ways),
-            Fault::Reset => {
-                let links: Vec<usize> = self.network.links.keys().copied().collect();
-                if !links.is_empty() {
-                    let link = self.rng.pick(&links);
-                    self.reset_link(link);
-                }
-            }
+            Fault::Reset => self.reset_connection(),
+            Fault::ConnectionStall => self.stall_connection(),
             Fault::Skew => self.skew(),
             Fault::DiskFailure => {
                 let server = self.rng.index(self.servers.len());

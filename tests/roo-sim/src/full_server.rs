@@ -20,6 +20,7 @@ use roo_proto::settings::ReadMode;
 use roo_proto::txn::{self, TxnHeader};
 use roo_replica::effect::{ClientEffect, CloseReason, Deliveries, Effect, OrderedRead};
 use roo_replica::event::{ConnId, Connect, Event};
+use roo_replica::lease::Lease;
 use roo_replica::peer_message::{PeerMessage, ToLearner};
 use roo_replica::read_index::{ReadIndexRequests, ReadIndexState};
 use roo_replica::reaper::ReaperRules;
@@ -57,6 +58,8 @@ pub enum Action {
     /// The I/O thread's read-index request with this number was answered.
     ReadIndexConfirmed(u64),
     CloseClient(ConnId),
+    /// A session's request is accepted under this lease.
+    Served(SessionId, Lease),
     /// Something has happened that is counted.
     Reached(&'static str),
     /// A handshake was answered without a transaction.
@@ -79,6 +82,8 @@ pub struct Greeting {
 struct Conn {
     session: SessionId,
     is_connected: bool,
+    /// Whether the client has asked to close its session.
+    is_closing: bool,
     in_flight: usize,
     /// The highest zxid in its handshake and its replies.
     last_zxid: Zxid,
@@ -308,6 +313,9 @@ impl FullServer {
         if self.bug == Some(BugLocation::Syncs) {
             events.sort_by_key(|event| !answers_sync(event));
         }
+        if self.bug == Some(BugLocation::SessionEnds) {
+            events.retain(|event| !is_session_end(event));
+        }
         if self.bug == Some(BugLocation::Verdicts) {
             events.retain(|event| !is_verdict(event));
         }
@@ -441,6 +449,7 @@ impl FullServer {
         let new = Conn {
             session: SessionId(0),
             is_connected: false,
+            is_closing: false,
             in_flight: 0,
             last_zxid: Zxid::ZERO,
             input: VecDeque::new(),
@@ -500,6 +509,16 @@ const fn answers_sync(event: &Event) -> bool {
         event,
         Event::FromLeader {
             message: ToLearner::SyncDone,
+            ..
+        }
+    )
+}
+
+const fn is_session_end(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::FromLeader {
+            message: ToLearner::SessionEnded { .. },
             ..
         }
     )

@@ -34,6 +34,8 @@ pub enum BugLocation {
     Translation,
     /// In what a server does when its lease lapses: nothing.
     Leases,
+    /// In what a learner does when its leader reports the end of a session: nothing.
+    SessionEnds,
     /// In roo-store or roo-node.
     Store(StoreBug),
     /// In when snapshots are published: without waiting for the log.
@@ -284,6 +286,31 @@ pub const BUGS: &[KnownBug] = &[
         what: "a copy that is configured with other addresses contacts the original's ensemble",
         place: BugLocation::Store(StoreBug::AttachedClone),
     },
+    KnownBug {
+        name: "commit before own sync",
+        what: "a follower commits at DURABLE without waiting for its own disk",
+        place: BugLocation::Zab(Bug::CommitBeforeOwnSync),
+    },
+    KnownBug {
+        name: "DURABLE without a quorum",
+        what: "a leader sends DURABLE to followers that aren't a quorum together with it",
+        place: BugLocation::Zab(Bug::DurableWithoutQuorum),
+    },
+    KnownBug {
+        name: "stale read index",
+        what: "the read index lacks the writes that followers have committed before the leader",
+        place: BugLocation::Zab(Bug::StaleReadIndex),
+    },
+    KnownBug {
+        name: "overtaken commits",
+        what: "a learner that is behind gets an answer before the commits that precede it",
+        place: BugLocation::Zab(Bug::OvertakenCommits),
+    },
+    KnownBug {
+        name: "ignored session end",
+        what: "a learner that is behind renews its lease for a session that has ended",
+        place: BugLocation::SessionEnds,
+    },
 ];
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
@@ -326,25 +353,13 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
         ..plain
     };
     match place {
-        BugLocation::Zab(Bug::VotesAfterDataLoss) => Options {
-            wipes: 1_000,
-            crashes: 2_000,
-            ..without_clients
-        },
-        BugLocation::Zab(Bug::EarlyRecoveryVote) => Options {
-            voters: 3,
-            wipes: 1_000,
-            crashes: 2_000,
-            partitions: 1_000,
-            apache_links: 1_000,
-            leaders_trust_blanks: true,
-            ..without_clients
-        },
+        BugLocation::Zab(bug @ (Bug::VotesAfterDataLoss | Bug::EarlyRecoveryVote)) => {
+            wipe_options(bug, without_clients)
+        }
         BugLocation::Zab(Bug::IgnoredPendingList | Bug::ObeyedOutdatedLists) => {
             members::options(seed)
         }
         BugLocation::Zab(Bug::ForgottenBestHistory) => crate::forced_recovery::options(seed),
-        BugLocation::Publication => with_clients,
         BugLocation::Histories => Options {
             voters: 5,
             early_snapshots: true,
@@ -369,13 +384,12 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             partitions: 3_000,
             ..without_clients
         },
-        BugLocation::Leases => Options {
-            partitions: 1_000,
-            partition_max_ms: 4_000,
-            has_idle_clients: true,
-            skews: 0,
-            ..with_clients
-        },
+        BugLocation::Leases
+        | BugLocation::Syncs
+        | BugLocation::SessionEnds
+        | BugLocation::Zab(Bug::StaleReadIndex | Bug::OvertakenCommits) => {
+            link_options(place, with_clients)
+        }
         BugLocation::Zab(_) | BugLocation::Store(_) => storage_options(place, without_clients),
         BugLocation::Snapshots => Options {
             snap_count: 10,
@@ -387,17 +401,77 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             batch_us: 10_000,
             ..with_clients
         },
+        BugLocation::Publication => with_clients,
         BugLocation::Verdicts => Options {
             wrong_trees: 1_000,
-            ..with_clients
-        },
-        BugLocation::Syncs => Options {
-            batch_us: 10_000,
             ..with_clients
         },
         BugLocation::Translation => Options {
             apache_links: 1_000,
             ..without_clients
+        },
+    }
+}
+
+/// The options for a bug in how a server votes after it has lost its disk.
+#[cfg(feature = "injected-bugs")]
+fn wipe_options(bug: Bug, plain: Options) -> Options {
+    let wiped = Options {
+        wipes: 1_000,
+        crashes: 2_000,
+        ..plain
+    };
+    if bug == Bug::VotesAfterDataLoss {
+        return wiped;
+    }
+    Options {
+        voters: 3,
+        partitions: 1_000,
+        apache_links: 1_000,
+        leaders_trust_blanks: true,
+        connection_stalls: 10_000,
+        ..wiped
+    }
+}
+
+/// The options for a bug that clients only notice if messages are delayed or lost.
+#[cfg(feature = "injected-bugs")]
+fn link_options(place: BugLocation, plain: Options) -> Options {
+    let busy = Options {
+        voters: 3,
+        clients: 5,
+        proposals: 40_000,
+        crashes: 0,
+        partitions: 0,
+        resets: 0,
+        slow_links: 600,
+        ..plain.clone()
+    };
+    match place {
+        BugLocation::Leases => Options {
+            partitions: 1_000,
+            partition_max_ms: 4_000,
+            has_idle_clients: true,
+            skews: 0,
+            ..plain
+        },
+        BugLocation::Syncs => Options {
+            batch_us: 10_000,
+            ..plain
+        },
+        BugLocation::SessionEnds => Options {
+            observers: 2,
+            client_sleeps: 10,
+            ..busy
+        },
+        BugLocation::Zab(Bug::StaleReadIndex) => Options {
+            quorum_reads: true,
+            connection_stalls: 10_000,
+            ..busy
+        },
+        _ => Options {
+            commit_log_bytes: 500,
+            ..busy
         },
     }
 }

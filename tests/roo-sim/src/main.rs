@@ -54,6 +54,9 @@ struct Arguments {
     /// Make every disk and link slow, break nothing, and check that nobody notices more than that
     #[arg(long)]
     slow: bool,
+    /// Make many links slower than the writers, in addition to the other faults
+    #[arg(long)]
+    backlogs: bool,
     /// Change the members with commands, then restore servers from before the changes
     #[arg(long)]
     members: bool,
@@ -107,6 +110,7 @@ impl Arguments {
             (self.members, " --members"),
             (self.operator, " --operator"),
             (self.slow, " --slow"),
+            (self.backlogs, " --backlogs"),
             (self.lost_majority, " --lost-majority"),
             (self.forced_recovery, " --forced-recovery"),
             (self.standalone, " --standalone"),
@@ -250,6 +254,8 @@ fn run_seed(
     }
     let options = if arguments.standalone {
         Options::standalone(seed)
+    } else if arguments.backlogs {
+        Options::backlogs(seed)
     } else {
         Options::draw(seed)
     };

@@ -1,26 +1,59 @@
 //! Links, election messages, and which servers can reach each other. The network makes no decisions
 //! about time: the world schedules and delivers everything.
 
+mod stream;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use roo_replica::peer_message::PeerMessage;
-use roo_zab::Notification;
 use roo_zab::message::LinkId;
+use roo_zab::{Message, Notification, RecoveryStatus};
 
 use crate::apache_link::ApacheLink;
 
-/// What travels in one direction of a link, in order.
-#[derive(Clone, Debug)]
-pub enum Packet {
-    /// The other side has accepted.
-    Opened,
-    Data(PeerMessage),
-    /// Some bytes of the next message.
-    Part,
-    /// Bytes of Apache's packets.
-    Apache(Vec<u8>),
-    /// The other side is gone.
-    Closed,
+pub use stream::{Connection, InFlight, Packet, SCALE, Stream, StreamId};
+
+/// How far a learner has come, according to the messages that it has received.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SyncStage {
+    #[default]
+    Connecting,
+    Receiving,
+    Synced,
+}
+
+/// What a RooKeeper link's messages have shown about its learner.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Learner {
+    pub stage: SyncStage,
+    pub is_observer: bool,
+    /// Whether it has asked to resume, and has received no records since.
+    pub is_resuming: bool,
+    pub recovery_status: Option<RecoveryStatus>,
+}
+
+impl Learner {
+    /// Notes a message that has arrived at either end.
+    pub fn observe(&mut self, message: &PeerMessage) {
+        match *message {
+            PeerMessage::Zab(Message::FollowerInfo {
+                observer,
+                is_resuming,
+                recovery_status,
+                ..
+            }) => {
+                (self.is_observer, self.is_resuming) = (observer, is_resuming);
+                self.recovery_status = Some(recovery_status);
+            }
+            PeerMessage::Zab(Message::Proposal(_) | Message::Snap { .. })
+                if self.stage == SyncStage::Connecting =>
+            {
+                (self.stage, self.is_resuming) = (SyncStage::Receiving, false);
+            }
+            PeerMessage::Zab(Message::UpToDate) => self.stage = SyncStage::Synced,
+            _ => {}
+        }
+    }
 }
 
 /// One end of a link.
@@ -41,16 +74,26 @@ pub struct Link {
     pub ends: [Option<End>; 2],
     /// The server that was dialled.
     pub target: usize,
-    /// The packets in flight to each end, with their arrival times.
-    pub queues: [VecDeque<(u64, Packet)>; 2],
-    /// When the last packet to each end arrives.
-    pub last: [u64; 2],
+    /// The streams to each end, by connection.
+    streams: [[Stream; 2]; 2],
+    /// The bytes per millisecond in each direction during the storm, if they're limited.
+    pub bandwidth: Option<usize>,
+    pub learner: Learner,
     /// Whether an end receives nothing more.
     pub deaf: [bool; 2],
-    /// Whether packets to an end are lost because earlier ones were.
-    pub lossy: [bool; 2],
     /// The translators, if the link carries Apache's packets.
     pub apache: Option<Box<ApacheLink>>,
+}
+
+impl Link {
+    /// The server at one end.
+    pub fn server(&self, side: usize) -> usize {
+        self.ends[side].map_or(self.target, |end| end.server)
+    }
+
+    fn is_read(&self, id: StreamId) -> bool {
+        !self.deaf[id.side] && (id.connection == Connection::Data || self.apache.is_none())
+    }
 }
 
 /// Election messages from one server to another.
@@ -67,11 +110,10 @@ pub struct Channel {
 #[derive(Clone, Debug)]
 pub struct Network {
     servers: usize,
-    /// How long each proposal or forwarded request occupies its link, in microseconds.
-    pub transfer_us: u64,
     /// Links by number.
     pub links: BTreeMap<usize, Link>,
-    next_link: usize,
+    /// How many links have been dialled.
+    pub next_link: usize,
     by_end: BTreeMap<(usize, LinkId), (usize, usize)>,
     channels: Vec<Channel>,
     /// How many partitions block the path from one server to another.
@@ -83,7 +125,6 @@ impl Network {
     pub fn new(servers: usize) -> Self {
         Self {
             servers,
-            transfer_us: 0,
             links: BTreeMap::new(),
             next_link: 0,
             by_end: BTreeMap::new(),
@@ -108,9 +149,15 @@ impl Network {
         *blocks = blocks.saturating_sub(1);
     }
 
-    /// Unblocks every path.
+    /// Unblocks every path and every connection.
     pub fn unblock_all(&mut self) {
         self.blocks.fill(0);
+        for link in self.links.values_mut() {
+            link.streams
+                .iter_mut()
+                .flatten()
+                .for_each(|it| it.stalled_until = 0);
+        }
     }
 
     /// The election messages from one server to another.
@@ -119,7 +166,13 @@ impl Network {
     }
 
     /// Creates a link that isn't accepted yet, and returns its number.
-    pub fn dial(&mut self, end: End, target: usize, apache: Option<Box<ApacheLink>>) -> usize {
+    pub fn dial(
+        &mut self,
+        end: End,
+        target: usize,
+        apache: Option<Box<ApacheLink>>,
+        bandwidth: Option<usize>,
+    ) -> usize {
         let number = self.next_link;
         self.next_link += 1;
         self.by_end.insert((end.server, end.id), (number, 0));
@@ -128,10 +181,10 @@ impl Network {
             Link {
                 ends: [Some(end), None],
                 target,
-                queues: [VecDeque::new(), VecDeque::new()],
-                last: [0, 0],
+                streams: Default::default(),
+                bandwidth,
+                learner: Learner::default(),
                 deaf: [false, false],
-                lossy: [false, false],
                 apache,
             },
         );
@@ -151,6 +204,25 @@ impl Network {
         self.by_end.get(&(server, id)).copied()
     }
 
+    /// A stream, unless its receiver has left.
+    pub fn stream(&mut self, id: StreamId) -> Option<&mut Stream> {
+        let link = self.links.get_mut(&id.link).filter(|it| it.is_read(id))?;
+        Some(&mut link.streams[id.side][id.connection as usize])
+    }
+
+    /// A stream's sending server and its receiving end, unless that has left.
+    pub fn ends(&self, id: StreamId) -> Option<(usize, End)> {
+        let link = self.links.get(&id.link).filter(|it| it.is_read(id))?;
+        Some((link.server(1 - id.side), link.ends[id.side]?))
+    }
+
+    /// All streams that have a receiver.
+    pub fn stream_ids(&self) -> Vec<StreamId> {
+        let ends = self.by_end.values();
+        let all = ends.flat_map(|(number, side)| StreamId::both(*number, *side));
+        all.filter(|id| self.ends(*id).is_some()).collect()
+    }
+
     /// Removes an end of a link; it receives nothing more.
     pub fn forget(&mut self, server: usize, id: LinkId) {
         let Some((number, side)) = self.by_end.remove(&(server, id)) else {
@@ -160,7 +232,7 @@ impl Network {
             return;
         };
         link.deaf[side] = true;
-        link.queues[side].clear();
+        link.streams[side] = Default::default();
         if link.deaf == [true, true] {
             self.links.remove(&number);
         }

@@ -29,6 +29,8 @@ pub struct Options {
     pub max_notification_ms: u64,
     pub connect_retry_ms: u64,
     pub commit_log_count: usize,
+    /// With a few bytes, learners get single records, and soon need the log.
+    pub commit_log_bytes: usize,
     pub force_snapshot_sync: bool,
     pub duration_ms: u64,
     pub proposals: u64,
@@ -38,6 +40,12 @@ pub struct Options {
     /// How many messages take much longer, per mille.
     pub delay_spike: u64,
     pub resets: u64,
+    /// Stalls of a single connection.
+    pub connection_stalls: u64,
+    /// How many links have a limited bandwidth during the storm, per mille.
+    pub slow_links: u64,
+    /// Up to this size, the queue of such a link has room for more.
+    pub short_queue_bytes: usize,
     pub partitions: u64,
     pub partition_max_ms: u64,
     pub crashes: u64,
@@ -101,6 +109,8 @@ pub struct Options {
     /// Whether every other client only pings during the storm, like the holder of a lock. A writer
     /// leaves a server without a leader by itself, so only these clients depend on leases.
     pub has_idle_clients: bool,
+    /// How often a client sleeps until its session expires but keeps its connection, per mille of its turns.
+    pub client_sleeps: u64,
     /// Whether reads need a read index from the leader (`readMode=quorum`).
     pub quorum_reads: bool,
     /// Records between two snapshots (`snapCount`).
@@ -175,6 +185,7 @@ impl Options {
             options.max_hold_us = options.sync_max_us.min(10_000);
         }
         options.has_idle_clients = rng.chance(250);
+        options.draw_links(&mut rng);
         options.be_reasonable();
         options
     }
@@ -190,6 +201,27 @@ impl Options {
             quorum_reads: false,
             max_hold_us: drawn.max_hold_us,
             ..drawn.plain()
+        }
+    }
+
+    /// Draws the options of a seed in which learners keep falling behind, and soon return after faults.
+    pub fn backlogs(seed: u64) -> Self {
+        let mut drawn = Self::draw(seed);
+        // A leader with long timeouts outlasts the faults of its learners.
+        if seed.is_multiple_of(2) {
+            (drawn.tick_ms, drawn.sync_limit, drawn.heartbeat_limit) = (200, 5, 5);
+            (drawn.crashes, drawn.crash_all, drawn.resets) = (3_000, 0, 2_000);
+        }
+        Self {
+            slow_links: 400,
+            connection_stalls: 4_000,
+            commit_log_bytes: drawn.commit_log_bytes.min(2_000),
+            duration_ms: 4_000,
+            proposals: 40_000,
+            down_max_ms: 10,
+            apache_links: 0,
+            leaders_trust_blanks: false,
+            ..drawn
         }
     }
 
@@ -230,6 +262,27 @@ impl Options {
         self.spares = rng.pick(&[0, 1, 2, 2]);
         let roles = [MemberRole::Voter, MemberRole::Voter, MemberRole::Observer];
         self.spare_role = Some(rng.pick(&roles));
+    }
+
+    /// Whether learners fall behind.
+    fn draw_links(&mut self, rng: &mut Rng) {
+        self.connection_stalls = rate(rng, &[300, 2_000]);
+        self.slow_links = rng.pick(&[0, 0, 300, 600]);
+        self.short_queue_bytes = rng.pick(&[0, 50_000, 500_000]);
+        if rng.chance(if self.slow_links > 0 { 800 } else { 100 }) {
+            self.commit_log_bytes = rng.pick(&[8, 500, 4_000]);
+        }
+        self.client_sleeps = rng.pick(&[0, 0, 10]);
+    }
+
+    /// The bandwidth of the slowest links, in bytes per millisecond: about a third of the writes.
+    pub fn bandwidth(&self) -> usize {
+        let writers = if self.clients == 0 {
+            self.burst
+        } else {
+            3 * self.clients as u64
+        };
+        usize::try_from(self.proposals * writers / 600).map_or(usize::MAX, |it| it.max(100))
     }
 
     /// How processes end, and how slow disks get.
@@ -303,8 +356,8 @@ impl Options {
     }
 
     /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
-    /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs and early
-    /// snapshots.
+    /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs, early
+    /// snapshots and sleeping clients.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -327,6 +380,7 @@ impl Options {
         self.early_snapshots = false;
         self.has_priorities = false;
         self.has_idle_clients = false;
+        self.client_sleeps = 0;
         self
     }
 
@@ -402,6 +456,11 @@ impl Options {
             only_damage: None,
             has_real_timing: false,
             has_idle_clients: false,
+            client_sleeps: 0,
+            commit_log_bytes: usize::MAX,
+            connection_stalls: 0,
+            slow_links: 0,
+            short_queue_bytes: 0,
             is_traced: false,
             has_lasting_faults: false,
             wipes: 0,

@@ -114,6 +114,8 @@ pub struct Process {
     pub stalled_until: u64,
     /// The process doesn't start before this moment.
     pub back_at: u64,
+    /// Limits each of its links to this many bytes per millisecond, even after the storm.
+    pub bandwidth: Option<usize>,
     /// Holds permits while the disk is behind.
     pub backlog: Backlog<Arc<()>>,
     /// The link to the leader, and its receive budget: each clone is a permit that is in use.
@@ -177,6 +179,7 @@ impl Process {
             health: DiskHealth::new(options.are_marked_new),
             stalled_until: 0,
             back_at: 0,
+            bandwidth: None,
             backlog: Backlog::new(options.backlog_bytes),
             budget: (LinkId(0), Arc::default()),
             is_throttled: false,
@@ -353,12 +356,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         connect_retry_ms: options.connect_retry_ms,
         commit_log_count: options.commit_log_count,
         max_unsynced_bytes: 64 << 20,
-        // With a few bytes, learners get single records, and soon need the log.
-        commit_log_bytes: if options.seed % 16 == 9 {
-            8
-        } else {
-            usize::MAX
-        },
+        commit_log_bytes: options.commit_log_bytes,
         force_snapshot_sync: options.force_snapshot_sync,
         reconfig_enabled: options.reconfigurations > 0,
         last_counter: options.last_counter,

@@ -316,6 +316,46 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn learners_that_fall_behind_hold() {
+        let counts = run_seeds(40, |options| {
+            *options = Options::backlogs(options.seed);
+        });
+        for branch in [
+            "voter fed from the log",
+            "observer fed from the log",
+            "resumed while behind",
+            "recovered while behind",
+            "NEWLEADER while behind",
+            "reconfiguration while behind",
+            "sync while behind",
+            "quorum read while behind",
+            "session moved while behind",
+            "delivery during synchronisation",
+            "DURABLE",
+        ] {
+            assert!(counts.reached.contains_key(branch), "{branch}: {counts:?}");
+        }
+    }
+
+    #[test]
+    fn fires_when_a_leader_queues_too_much() {
+        let mut options = Options::draw(1).plain();
+        (options.clients, options.proposals) = (0, 40_000);
+        (options.commit_log_bytes, options.sync_limit) = (usize::MAX, 100);
+        let mut world = World::new(options);
+        world.calm();
+        while !serves(&world) {
+            run_ticks(&mut world, 1);
+        }
+        // Only the check sees the new limit.
+        world.options.commit_log_bytes = 8;
+        let follower = usize::from(world.leader() == Some(0));
+        world.servers[follower].bandwidth = Some(100);
+        world.run_until(world.now + 5_000_000);
+        assert_eq!(world.violation.unwrap().invariant, "flow control");
+    }
+
+    #[test]
     fn servers_with_short_epochs_hold() {
         let counts = run_seeds(20, |options| options.last_counter = 60);
         assert!(counts.reached["requests kept"] > 20, "{counts:?}");
@@ -370,7 +410,11 @@ pub(crate) mod tests {
         for seed in 1..=3 {
             let mut world = busy_world(seed, 1);
             let epochs = world.counts.epochs;
-            world.network.transfer_us = 6 * world.options.tick_ms * 1000;
+            // A record of 100 bytes takes six ticks.
+            let ms = usize::try_from(6 * world.options.tick_ms).unwrap();
+            for server in &mut world.servers {
+                server.bandwidth = Some(100 * crate::network::SCALE / ms);
+            }
             run_ticks(&mut world, 60);
             assert_eq!(world.counts.epochs, epochs, "seed {seed}");
         }
@@ -383,7 +427,11 @@ pub(crate) mod tests {
             let mut world = busy_world(seed, 12);
             world.is_quiet = true;
             run_ticks(&mut world, 5);
-            let cut_off = world.leader().unwrap();
+            // The leader, unless it has no client.
+            let servers = (0..world.clients.len()).filter_map(|it| world.server_of(it));
+            let cut_off = servers
+                .max_by_key(|it| Some(*it) == world.leader())
+                .unwrap();
             for other in (0..world.servers.len()).filter(|it| *it != cut_off) {
                 world.network.block(cut_off, other);
                 world.network.block(other, cut_off);

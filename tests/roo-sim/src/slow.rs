@@ -1,11 +1,16 @@
 //! Everything is slow, and nothing is broken: servers with the default timeouts must hold no election
 //! and drop no client. When their leader then dies, they must elect the next one within a few syncs.
+//!
+//! In every third seed, only one link is slow, but slower than the writers, and the leader then hangs.
 
 use crate::options::Options;
 use crate::run::{Verdict, answers, judge, serves};
 use crate::world::World;
 
 const SECOND_US: u64 = 1_000_000;
+/// The time to notice a frozen leader over 400 kB/s: the timeout, a heartbeat, 128 KiB of data, and
+/// three times the routers' delay.
+const NOTICE_US: u64 = 1_200_000;
 /// The syncs of a failover: up to three to finish the old epoch's writes, two for the records that a
 /// follower lacks if they begin a log, and the election's own four.
 const FAILOVER_SYNCS: u64 = 9;
@@ -15,11 +20,21 @@ const FAILOVER_TRIPS: u64 = 20;
 /// Runs a seed.
 pub fn run(seed: u64, is_verbose: bool) -> Verdict {
     judge(seed, || {
-        let mut world = World::new(options(seed));
+        let has_backlog = seed.is_multiple_of(3);
+        let mut world = World::new(if has_backlog {
+            backlog_options(seed)
+        } else {
+            options(seed)
+        });
         world.is_verbose = is_verbose;
         world.calm();
         world.run_until(10 * SECOND_US);
-        if let Err(what) = stay_up(&mut world).and_then(|()| fail_over(&mut world)) {
+        let outcome = if has_backlog {
+            fall_behind(&mut world).and_then(|()| freeze_leader(&mut world))
+        } else {
+            stay_up(&mut world).and_then(|()| fail_over(&mut world))
+        };
+        if let Err(what) = outcome {
             world.break_rule("liveness", what);
         }
         world
@@ -39,6 +54,69 @@ fn options(seed: u64) -> Options {
         segment_bytes: 0,
         clients: 4,
         ..Options::draw(seed).plain()
+    }
+}
+
+fn backlog_options(seed: u64) -> Options {
+    Options {
+        clients: 8,
+        proposals: 15_000,
+        quorum_reads: false,
+        commit_log_bytes: 16_000,
+        snap_count: 100_000,
+        ..options(seed)
+    }
+}
+
+/// Slows down the link of one learner, whose clients only ping, for longer than a session's timeout.
+fn fall_behind(world: &mut World) -> Result<(), String> {
+    let clients = 0..world.clients.len();
+    let mut servers = clients.clone().filter_map(|it| world.server_of(it));
+    let Some(slow) = servers.find(|it| Some(*it) != world.leader()) else {
+        return Ok(());
+    };
+    for client in clients {
+        world.clients[client].only_pings = world.server_of(client) == Some(slow);
+    }
+    world.servers[slow].bandwidth = Some(world.rng.pick(&[400, 600]));
+    let counters = |it: &World| {
+        (
+            it.counts.epochs,
+            it.network.next_link,
+            it.next_conn,
+            it.oracle.ended_sessions(),
+        )
+    };
+    let before = counters(world);
+    world.run_until(world.now + 40 * SECOND_US);
+    let after = counters(world);
+    if after != before || !serves(world) {
+        return Err(format!(
+            "a backlog has changed epochs, links, connections and ended sessions from {before:?} to {after:?}"
+        ));
+    }
+    Ok(())
+}
+
+/// Every learner must leave a leader that hangs, although the data in its queues still arrives.
+fn freeze_leader(world: &mut World) -> Result<(), String> {
+    let leader = world.leader().ok_or("there is no leader")?;
+    world.servers[leader].paused = true;
+    let (epoch, options) = (world.servers[leader].epoch(), &world.options);
+    // The timeout grows with the round-trip time and with the duration of an election.
+    let limit_us = NOTICE_US + 6 * (options.delay_max_us + options.sync_max_us);
+    world.run_until(world.now + limit_us);
+    match world
+        .servers
+        .iter()
+        .find(|it| !it.paused && it.epoch() == epoch)
+    {
+        None => Ok(()),
+        Some(it) => Err(format!(
+            "server {} still follows {} ms after its leader froze",
+            it.id.0,
+            limit_us / 1000
+        )),
     }
 }
 

@@ -6,7 +6,7 @@
 mod formats;
 mod host;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use roo_store::data_dir::{DataDir, VERSION_DIR};
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::Compression;
-use roo_store::history::HistoryReader;
+use roo_store::history::{CheckedReader, HistoryReader};
 use roo_store::log::writer::LogOptions;
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
@@ -55,6 +55,9 @@ const LANES: usize = READ_LANE + 1;
 
 /// The longest record that can be read.
 pub const MAX_PAYLOAD: usize = 1 << 16;
+
+/// How much of the log is read for a learner at a time.
+pub const LOG_PART_BYTES: usize = 200;
 
 const PURGE: PurgePolicy = PurgePolicy {
     retain: roo_store::retention::MIN_RETAINED,
@@ -109,10 +112,17 @@ pub enum Work {
     /// Sync records on the storage thread.
     Sync(SyncGroup),
     Execute(Job),
-    /// Read old records for a learner.
+    /// Open the log for a learner.
     Read(HistoryJob),
     /// Write a snapshot with this zxid and body, and purge old files.
     Snapshot(Generation, Zxid, Vec<u8>),
+}
+
+/// A log that is being read for a learner.
+pub enum LogRead {
+    Checked(CheckedReader),
+    /// With the bug of ZOOKEEPER-2418.
+    Unchecked(HistoryReader),
 }
 
 /// The result of a job.
@@ -120,6 +130,8 @@ pub enum Work {
 pub enum JobResult {
     /// An event for the Zab core.
     Event(Event),
+    /// [`Storage::read_part`] can be called for this link.
+    LogOpened(LinkId),
     /// A leader's snapshot has replaced the history, and must replace the state.
     Installed(LinkId, LoadedHistory),
     /// The ensemble of this version is in force, and that is durable.
@@ -140,6 +152,8 @@ pub struct Storage {
     pub queues: [VecDeque<Work>; READ_LANE + 1],
     /// What each lane is doing.
     pub busy: [Option<Work>; LANES],
+    /// The log reads that have more parts.
+    pub reads: BTreeMap<LinkId, LogRead>,
     /// Whether snapshots don't wait for the log.
     publishes_early: bool,
     /// The bug of ZOOKEEPER-2418: learners get whatever the log has.
@@ -170,12 +184,14 @@ impl Storage {
                 durable_log: DurableLog::new(Zxid::ZERO, 0),
                 is_state_untouched: true,
                 installed: None,
+                unsent_after: None,
             },
             worker: None,
             prefills: false,
             jobs: VecDeque::new(),
             queues: Default::default(),
             busy: Default::default(),
+            reads: BTreeMap::new(),
             publishes_early: options.early_snapshots
                 || options.bug == Some(BugLocation::Publication),
             trusts_log: options.bug == Some(BugLocation::Histories),
@@ -204,7 +220,7 @@ impl Storage {
     /// Discards everything that ends with the process.
     pub fn stop(&mut self) {
         (self.worker, self.host.cluster_id) = (None, None);
-        (self.jobs, self.queues, self.busy) = Default::default();
+        (self.jobs, self.queues, self.busy, self.reads) = Default::default();
         self.unwritten_bytes = 0;
     }
 
@@ -373,7 +389,11 @@ impl Storage {
                 }
                 Some(Completion::Stopped) | None => None,
             }),
-            Work::Read(job) => self.history(job, &mut done),
+            Work::Read(job) => {
+                let read = self.open_log(job);
+                self.reads.extend(read.map(|it| (job.link, it)));
+                done.push(JobResult::LogOpened(job.link));
+            }
             Work::Snapshot(generation, zxid, body) => {
                 if self.publication(generation, zxid) == Publication::Publish {
                     self.write_snapshot(zxid, &body)?;
@@ -386,36 +406,37 @@ impl Storage {
         Ok(done)
     }
 
-    /// Reads records for a learner. If that fails, the learner gets a snapshot.
-    fn history(&self, job: HistoryJob, done: &mut Vec<JobResult>) {
-        let HistoryJob {
-            link, from, upto, ..
-        } = job;
+    /// Opens the log for a learner. At the beginning of a synchronisation, all of it is checked first.
+    fn open_log(&self, job: HistoryJob) -> Option<LogRead> {
+        let HistoryJob { from, upto, .. } = job;
         let (disk, dir) = (&self.shared_disk(), &data_dir());
-        let mut part = |history| done.push(JobResult::Event(Event::HistoryRead { link, history }));
-        if job.purpose == HistoryPurpose::AwaitSpace {
-            return part(History::Records {
-                records: Vec::new(),
-                end: true,
-            });
+        if self.trusts_log {
+            let reader = HistoryReader::open(disk, &dir.logs, from, upto, MAX_PAYLOAD);
+            return reader.ok()?.map(LogRead::Unchecked);
         }
-        let mut reader = if self.trusts_log {
-            HistoryReader::open(disk, &dir.logs, from, upto, MAX_PAYLOAD)
-        } else {
-            HistoryReader::open_complete(disk, dir, from, upto, MAX_PAYLOAD, |_| true)
+        if job.purpose == HistoryPurpose::Begin {
+            HistoryReader::open_complete(disk, dir, from, upto, MAX_PAYLOAD, |_| true).ok()??;
+        }
+        let reader = HistoryReader::open_checked(disk, dir, from, upto, MAX_PAYLOAD);
+        reader.ok()?.map(LogRead::Checked)
+    }
+
+    /// Reads the next records for a learner.
+    pub fn read_part(&mut self, link: LinkId) -> History {
+        let part = self.reads.get_mut(&link).and_then(|read| match read {
+            LogRead::Checked(it) => it.next_records(LOG_PART_BYTES).ok()?,
+            LogRead::Unchecked(it) => it.next_records(LOG_PART_BYTES).ok(),
+        });
+        if part.as_ref().is_none_or(|(_, end)| *end) {
+            self.reads.remove(&link);
+        }
+        let Some((found, end)) = part else {
+            return History::Unavailable;
         };
-        while let Ok(Some(reader)) = &mut reader
-            && let Ok((found, end)) = reader.next_records(200)
-        {
-            let records = found
-                .into_iter()
-                .map(|(zxid, payload)| proposal_of(zxid, Bytes::from(payload)));
-            let records = records.collect();
-            part(History::Records { records, end });
-            if end {
-                return;
-            }
-        }
-        part(History::Unavailable);
+        let records = found
+            .into_iter()
+            .map(|(zxid, payload)| proposal_of(zxid, Bytes::from(payload)))
+            .collect();
+        History::Records { records, end }
     }
 }

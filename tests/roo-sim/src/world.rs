@@ -3,9 +3,11 @@
 
 mod clones;
 mod cluster_ids;
+mod connections;
 mod disks;
 pub(crate) mod ensembles;
 mod event_queue;
+mod flow_control;
 mod outboxes;
 mod servers;
 mod starts;
@@ -16,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::ServerId;
+use roo_proto::ids::{ServerId, SessionId, Time};
 use roo_replica::event::{ConnId, Event as ReplicaEvent};
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
@@ -26,7 +28,7 @@ use crate::clients::{Client, ClientConn};
 use crate::fact::{Entry, Fact};
 use crate::faults::Fault;
 use crate::invariants::{Invariants, Violation};
-use crate::network::Network;
+use crate::network::{Network, StreamId};
 use crate::options::Options;
 use crate::oracle::Oracle;
 use crate::process::{Clock, Process};
@@ -42,7 +44,17 @@ use event_queue::EventQueue;
 #[derive(Clone, Debug)]
 pub enum SimEvent {
     /// A packet reaches one end of a link.
-    Packet {
+    Packet(StreamId),
+    /// The transports probe their connections.
+    Probe,
+    /// Another part of the log may be read for a learner.
+    ReadLog {
+        server: usize,
+        life: u64,
+        link: LinkId,
+    },
+    /// An end gives up a link whose heartbeat connection has ended.
+    LinkAborted {
         link: usize,
         side: usize,
     },
@@ -215,6 +227,8 @@ pub struct World {
     pub clients: Vec<Client>,
     pub conns: BTreeMap<ConnId, ClientConn>,
     pub oracle: Oracle,
+    /// What each server's clock showed when a leader applied the end of a session.
+    pub session_ends: BTreeMap<SessionId, Vec<Time>>,
     /// The text of each ensemble that a client was shown, by version.
     pub shown: BTreeMap<i64, String>,
     /// The id of the next connection.
@@ -276,6 +290,7 @@ impl World {
             clients: vec![Client::default(); options.clients],
             conns: BTreeMap::new(),
             oracle: Oracle::default(),
+            session_ends: BTreeMap::new(),
             shown: BTreeMap::new(),
             next_conn: 1,
             led: BTreeSet::new(),
@@ -293,6 +308,7 @@ impl World {
             let at = world.rng.below(50_000);
             world.after(at, SimEvent::Fault(Fault::Start { server }));
         }
+        world.after(0, SimEvent::Probe);
         world.after(0, SimEvent::Workload);
         for client in 0..world.clients.len() {
             world.after(0, SimEvent::ClientTurn { client });
@@ -326,7 +342,10 @@ impl World {
     fn note(&mut self, what: &SimEvent) {
         self.counts.happenings += 1;
         let (kind, a, b) = match what {
-            SimEvent::Packet { link, side } => (1, *link, *side),
+            SimEvent::Packet(id) => (1, id.link, id.side + 2 * id.connection as usize),
+            SimEvent::Probe => (21, 0, 0),
+            SimEvent::ReadLog { server, .. } => (22, *server, 0),
+            SimEvent::LinkAborted { link, side } => (23, *link, *side),
             SimEvent::Dialled { link } => (2, *link, 0),
             SimEvent::LinkLost { link, side } => (3, *link, *side),
             SimEvent::Election { from, to } => (4, *from, *to),
@@ -388,7 +407,10 @@ impl World {
     fn happen(&mut self, event: SimEvent) {
         self.note(&event);
         match event {
-            SimEvent::Packet { link, side } => self.on_packet(link, side),
+            SimEvent::Packet(id) => self.on_packet(id),
+            SimEvent::Probe => self.probe_connections(),
+            SimEvent::ReadLog { server, life, link } => self.read_log(server, life, link),
+            SimEvent::LinkAborted { link, side } => self.abort_link(link, side),
             SimEvent::Dialled { link } => self.on_dialled(link),
             SimEvent::LinkLost { link, side } => self.lose_link(link, side),
             SimEvent::Election { from, to } => self.on_election(from, to),
@@ -402,17 +424,7 @@ impl World {
                     self.on_way(at, peer, open);
                 }
             }
-            SimEvent::Deadline { server, life } => {
-                let process = &mut self.servers[server];
-                if process.life == life && process.deadline == Some(self.now) {
-                    process.deadline = None;
-                    self.give(server, Event::DeadlineReached);
-                    self.settle_cluster_id(server);
-                    if self.options.relistings > 0 {
-                        self.obey_lists(server);
-                    }
-                }
-            }
+            SimEvent::Deadline { server, life } => self.on_deadline(server, life),
             SimEvent::Disk { server, life, lane } => {
                 if self.servers[server].life == life {
                     self.on_disk(server, lane);
@@ -452,6 +464,18 @@ impl World {
             SimEvent::HoldEnded { server } => self.start_disk(server),
             SimEvent::Workload => self.on_workload(),
             SimEvent::Fault(fault) => self.on_fault(fault),
+        }
+    }
+
+    fn on_deadline(&mut self, server: usize, life: u64) {
+        let process = &mut self.servers[server];
+        if process.life == life && process.deadline == Some(self.now) {
+            process.deadline = None;
+            self.give(server, Event::DeadlineReached);
+            self.settle_cluster_id(server);
+            if self.options.relistings > 0 {
+                self.obey_lists(server);
+            }
         }
     }
 

@@ -284,10 +284,11 @@ fn parity() -> Result<()> {
 
 /// A submission runs few seeds without optimisation, because an optimised build takes longer than that.
 fn simulation(tier: Tier) -> Result<()> {
-    let kinds: [(&[&str], _); 8] = [
+    let kinds: [(&[&str], _); 9] = [
         (&[], tier.choose("80", "1500")),
         (&["--recipes"], tier.choose("4", "60")),
         (&["--slow"], tier.choose("8", "100")),
+        (&["--backlogs"], tier.choose("8", "400")),
         (&["--standalone"], tier.choose("8", "100")),
         (&["--forced-recovery"], tier.choose("8", "100")),
         (&["--lost-majority"], tier.choose("8", "100")),

@@ -190,6 +190,7 @@ impl LeaderTranslator {
             | Message::AckEpoch { .. }
             | Message::Lineage { .. }
             | Message::Fetch { .. }
+            | Message::Durable { .. }
             | Message::Ack { .. }
             | Message::Pong { .. } => return Err(TranslationError::Untranslatable),
         };
@@ -253,6 +254,7 @@ impl Translator for LeaderTranslator {
             PeerMessage::ToLearner(
                 ToLearner::ReadIndexed { .. }
                 | ToLearner::Renewed { .. }
+                | ToLearner::SessionEnded { .. }
                 | ToLearner::DigestRequest { .. }
                 | ToLearner::DigestVerdict { .. },
             )
@@ -280,5 +282,6 @@ fn follower_info(packet: &Packet, info: Option<LearnerInfo>) -> Message {
         kind: PeerKind::Apache,
         priority: roo_proto::settings::DEFAULT_PRIORITY,
         configured: None,
+        is_resuming: false,
     }
 }

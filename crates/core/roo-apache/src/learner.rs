@@ -320,6 +320,7 @@ impl LearnerTranslator {
             | Message::Inform(_)
             | Message::InformAndActivate { .. }
             | Message::NewLeader { .. }
+            | Message::Durable { .. }
             | Message::UpToDate
             | Message::Ping { .. } => return Err(TranslationError::Untranslatable),
         }

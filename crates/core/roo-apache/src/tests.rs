@@ -104,6 +104,7 @@ fn a_learner_synchronises() {
         recovery_status: RecoveryStatus::MayHavePromised,
         kind: PeerKind::Apache,
         priority: 1,
+        is_resuming: false,
         configured: Some(ensemble()),
     };
     let heard = Message::FollowerInfo {
@@ -113,6 +114,7 @@ fn a_learner_synchronises() {
         recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::Apache,
         priority: 1,
+        is_resuming: false,
         configured: None,
     };
     assert_eq!(

@@ -23,7 +23,7 @@ use crate::lease::LeaseHolder;
 use crate::local_sessions::creates_ephemeral;
 use crate::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner, ensemble_of};
 use crate::proposer::{Proposer, refusal};
-use crate::requests::{UnansweredRequests, request_size};
+use crate::requests::{REQUEST_BYTES, UnansweredRequests, request_size};
 use crate::rounds::Requester;
 use crate::server::{InFlight, Origin, Server};
 use crate::sessions::{Owner, TrackedSession};
@@ -43,6 +43,14 @@ struct Renewal {
     at: Time,
 }
 
+/// The answers to a learner that wait until its link has the commits before them.
+#[derive(Debug)]
+struct PendingAnswers {
+    peer: ServerId,
+    /// Each answer with the last commit that must precede it, oldest first.
+    answers: VecDeque<(Zxid, ToLearner)>,
+}
+
 /// The state of a leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
@@ -50,11 +58,15 @@ pub(crate) struct Leader {
     pub(crate) proposer: Proposer,
     /// The size of each learner's unanswered requests.
     unanswered: UnansweredRequests,
-    /// Read-index requests that wait until a quorum confirms this leader, each with the last
-    /// committed zxid when it arrived.
+    /// Read-index requests that wait until a quorum confirms this leader, each with the read
+    /// index when it arrived.
     ///
     /// Zab confirms them in order, one for each `ConfirmLeadership` event.
     read_indexes: VecDeque<(Requester, Zxid)>,
+    /// The confirmed round of this server's own reads, while its index isn't committed here.
+    confirmed_round: Option<(u64, Zxid)>,
+    /// Invariant: the answers' requests still count in `unanswered`, which bounds them.
+    pending_answers: BTreeMap<LinkId, PendingAnswers>,
     /// Requests for leases, oldest first.
     ///
     /// Invariant: has at most `MAX_RENEWALS` entries.
@@ -75,6 +87,8 @@ impl Leader {
             proposer,
             unanswered: UnansweredRequests::default(),
             read_indexes: VecDeque::new(),
+            confirmed_round: None,
+            pending_answers: BTreeMap::new(),
             ensemble_change_error: None,
         }
     }
@@ -145,6 +159,18 @@ impl Leader {
             ToLeader::Touched { sessions } => {
                 for (session, _) in sessions {
                     server.sessions.touch(server.now, session);
+                    // The first notice may have been lost with an earlier link.
+                    if server.sessions.has_ended(session)
+                        && server
+                            .zab
+                            .as_deref()
+                            .is_some_and(|zab| zab.rookeeper_learners().any(|it| it.0 == link))
+                    {
+                        server.send(
+                            link,
+                            PeerMessage::ToLearner(ToLearner::SessionEnded { session }),
+                        );
+                    }
                 }
             }
             ToLeader::ReadIndex { id } => {
@@ -180,15 +206,10 @@ impl Leader {
 
     /// Until when a learner's lease keeps a session from expiring.
     pub(crate) fn leased_until(&self, session: &TrackedSession) -> Option<Time> {
-        let may_own = |peer: ServerId| match session.owner {
-            Some(Owner::Learner(owner)) => owner == peer,
-            Some(Owner::Inherited) => true,
-            Some(Owner::Connection(_)) | None => false,
-        };
         let owners = self
             .lease_holders
             .iter()
-            .filter(|(peer, _)| may_own(**peer));
+            .filter(|(peer, _)| session.may_be_at(**peer));
         owners
             .filter_map(|(_, it)| it.protects_until(session))
             .max()
@@ -348,11 +369,15 @@ impl Leader {
     /// Handles a request for the read index. If the request itself proves that a quorum still
     /// follows this leader, it's answered immediately.
     fn on_read_index(&mut self, requester: Requester, server: &mut Server) {
-        let index = self.proposer.committed;
+        let index = server
+            .zab
+            .as_deref()
+            .map_or(Zxid::ZERO, Zab::read_index)
+            .max(self.proposer.committed);
         if let Requester::Learner { link, .. } = requester
             && (server.config.read_mode == ReadMode::Leader || is_confirmed_by(link, server))
         {
-            self.answer_read_index(requester, index, server);
+            self.answer_read_index(requester, index);
             return;
         }
         self.read_indexes.push_back((requester, index));
@@ -360,23 +385,76 @@ impl Leader {
     }
 
     /// Answers the oldest read-index request, now that a quorum has confirmed this leader.
-    pub(crate) fn on_confirmed(&mut self, server: &mut Server) {
+    pub(crate) fn on_confirmed(&mut self) {
         if let Some((requester, index)) = self.read_indexes.pop_front() {
-            self.answer_read_index(requester, index, server);
+            self.answer_read_index(requester, index);
         }
     }
 
-    fn answer_read_index(&mut self, requester: Requester, index: Zxid, server: &mut Server) {
+    fn answer_read_index(&mut self, requester: Requester, index: Zxid) {
         match requester {
             Requester::Learner { link, peer, id } => {
-                self.release_request_bytes(peer, request_size(&ToLeader::ReadIndex { id }));
                 let answer = ToLearner::ReadIndexed { id, zxid: index };
-                server.send(link, PeerMessage::ToLearner(answer));
+                self.queue_answer(index, (link, peer), answer);
             }
-            Requester::Round(round) => {
-                if server.rounds.answer(round, index) {
-                    self.begin_round(server);
+            Requester::Round(round) => self.confirmed_round = Some((round, index)),
+        }
+    }
+
+    /// Answers a learner's request once its link has the commit of `zxid`.
+    pub(crate) fn queue_answer(
+        &mut self,
+        zxid: Zxid,
+        (link, peer): (LinkId, ServerId),
+        answer: ToLearner,
+    ) {
+        let pending = self
+            .pending_answers
+            .entry(link)
+            .or_insert_with(|| PendingAnswers {
+                peer,
+                answers: VecDeque::new(),
+            });
+        pending.answers.push_back((zxid, answer));
+    }
+
+    /// Sends the answers that no longer wait for a commit. Zab's effects must have been executed.
+    pub(crate) fn send_answers(&mut self, server: &mut Server) {
+        self.pending_answers.retain(|&link, pending| {
+            while let Some((_, answer)) = pending.answers.pop_front_if(|(zxid, _)| {
+                !server
+                    .zab
+                    .as_deref()
+                    .is_some_and(|zab| zab.is_commit_unsent(link, *zxid))
+            }) {
+                self.unanswered.answered(pending.peer, REQUEST_BYTES);
+                // On a link that has closed, the commits were never sent.
+                if server
+                    .zab
+                    .as_deref()
+                    .is_some_and(|zab| zab.learner(link).is_some())
+                {
+                    server.send(link, PeerMessage::ToLearner(answer));
                 }
+            }
+            !pending.answers.is_empty()
+        });
+        let committed = self.proposer.committed;
+        if let Some((round, index)) = self.confirmed_round.take_if(|it| it.1 <= committed)
+            && server.rounds.answer(round, index)
+        {
+            self.begin_round(server);
+        }
+    }
+}
+
+impl Server {
+    /// If this server leads, tells the learners that may serve a session that it has ended.
+    pub(crate) fn announce_session_end(&mut self, session: SessionId, tracked: &TrackedSession) {
+        for (link, peer) in self.zab.iter().flat_map(|zab| zab.rookeeper_learners()) {
+            if tracked.may_be_at(peer) {
+                let message = PeerMessage::ToLearner(ToLearner::SessionEnded { session });
+                self.effects.push(Effect::Send { link, message });
             }
         }
     }

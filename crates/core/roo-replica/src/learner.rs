@@ -1,8 +1,9 @@
 //! The replica's learner role (follower or observer): forwards writes, syncs and session handshakes
 //! to the leader, and handles its answers.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
@@ -18,7 +19,7 @@ use crate::proposer::takes_no_zxid;
 use crate::requests::{OutgoingRequests, REQUEST_BYTES, request_size};
 use crate::server::Handshake;
 use crate::server::{InFlight, Origin, PendingRequest, Server};
-use crate::sessions::Owner;
+use crate::sessions::{Owner, TrackedSession};
 
 /// The state of a learner.
 #[derive(Debug)]
@@ -35,6 +36,8 @@ pub(crate) struct Learner {
     /// Sessions whose clients sent something since the leader's last ping, with their timeouts.
     pub(crate) touched: BTreeMap<SessionId, i32>,
     pub(crate) revalidating: Revalidations,
+    /// This server's sessions whose end the leader has reported since the last renewal.
+    ended: BTreeSet<SessionId>,
     /// When this server last asked for a lease; `None` if its leader grants none.
     lease_requested_at: Option<Time>,
     /// Whether this learner has reconnected to the same leader, and waits for a `sync` to learn
@@ -66,8 +69,13 @@ impl Revalidations {
     /// Notes that the transaction `zxid` has resumed or ended `session`.
     pub(crate) fn on_changed(&mut self, session: SessionId, zxid: Zxid) {
         if let Some((_, changed_at)) = self.0.get_mut(&session) {
-            *changed_at = zxid;
+            *changed_at = zxid.max(*changed_at);
         }
+    }
+
+    /// Disregards any answer on its way which says that `session` is alive.
+    fn cancel(&mut self, session: SessionId) {
+        self.on_changed(session, Zxid(i64::MAX));
     }
 
     /// Marks the handshakes of a closed connection. They stay queued, because the leader's answers
@@ -79,9 +87,10 @@ impl Revalidations {
         }
     }
 
-    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnId> {
+    /// The handshakes whose connections are still open.
+    pub(crate) fn handshakes(&self) -> impl Iterator<Item = Handshake> {
         let all = self.0.values().flat_map(|(waiting, _)| waiting);
-        all.map(|it| it.conn).filter(|conn| *conn != ConnId::NONE)
+        all.filter(|it| it.conn != ConnId::NONE).copied()
     }
 }
 
@@ -96,6 +105,7 @@ impl Learner {
             syncs_done: 0,
             touched: BTreeMap::new(),
             revalidating: Revalidations::default(),
+            ended: BTreeSet::new(),
             lease_requested_at: None,
             awaits_outcomes: false,
         }
@@ -113,6 +123,18 @@ impl Learner {
 
     /// Tells the leader which sessions have been active, and asks for a lease if one is due.
     pub(crate) fn report_activity(&mut self, server: &mut Server) {
+        // This runs at every ping, and quorum reads can cause many pings, so limit the rate of
+        // renewals.
+        let interval_ms = server
+            .zab
+            .as_deref()
+            .map_or(0, |zab| zab.config().heartbeat_ms / 2);
+        let is_due = self
+            .lease_requested_at
+            .is_some_and(|at| server.now.millis_since(at) >= interval_ms);
+        if is_due {
+            self.touch_handshakes(server);
+        }
         if !self.touched.is_empty() {
             let sessions = core::mem::take(&mut self.touched).into_iter().collect();
             server.send(
@@ -120,17 +142,64 @@ impl Learner {
                 PeerMessage::ToLeader(ToLeader::Touched { sessions }),
             );
         }
-        // This runs at every ping, and quorum reads can cause many pings, so limit the rate of
-        // renewals.
-        let interval_ms = server
-            .zab
-            .as_deref()
-            .map_or(0, |zab| zab.config().heartbeat_ms / 2);
-        if self
-            .lease_requested_at
-            .is_some_and(|at| server.now.millis_since(at) >= interval_ms)
-        {
+        if is_due {
             self.renew(server);
+        }
+    }
+
+    fn touch_handshakes(&mut self, server: &Server) {
+        for origin in server.in_flight.iter().filter_map(InFlight::origin) {
+            if let Origin::Handshake(new) = origin
+                && server
+                    .sessions
+                    .find(new.session)
+                    .is_some_and(|it| it.owner.is_some())
+            {
+                self.touch_handshake(new);
+            }
+        }
+        // These may hold locks, and may have died. So they only count for half of their timeout, which
+        // covers an answer within the whole timeout.
+        let reported_at = self.lease_requested_at.unwrap_or(server.now);
+        let resumed = self
+            .revalidating
+            .handshakes()
+            .filter(|it| !it.has_waited(1, reported_at));
+        self.touched
+            .extend(resumed.map(|it| (it.session, it.timeout_ms)));
+    }
+
+    /// Closes the connections of the sessions that have ended, unless their transactions have done so.
+    fn close_ended(&mut self, server: &mut Server) {
+        for session in core::mem::take(&mut self.ended) {
+            // A client that has closed its session still gets its replies.
+            let tracked = server
+                .sessions
+                .find(session)
+                .filter(|it| !it.closing)
+                .copied();
+            for conn in tracked.iter().flat_map(TrackedSession::connections) {
+                server.sessions.detach(session, conn);
+                server.close(conn, CloseReason::SessionExpired);
+            }
+            self.revalidating.cancel(session);
+        }
+    }
+
+    /// Cancels the handshakes whose sessions may have expired while there was no lease.
+    fn cancel_lapsed_handshakes(&mut self, server: &Server) {
+        let has_lapsed =
+            |it: &Handshake| server.lease.closes_at(it.timeout_ms, server.resumed_at) <= server.now;
+        for lapsed in Vec::from_iter(self.revalidating.handshakes().filter(has_lapsed)) {
+            self.revalidating.cancel(lapsed.session);
+        }
+    }
+
+    /// Counts a client as active during its handshake, and at its end. It can't send anything until
+    /// then, and the leader's answer may be behind a long backlog.
+    pub(crate) fn touch_handshake(&mut self, handshake: Handshake) {
+        if self.lease_requested_at.is_some() {
+            self.touched.insert(handshake.session, handshake.timeout_ms);
         }
     }
 
@@ -281,10 +350,18 @@ impl Learner {
             }
             ToLearner::SyncDone => self.syncs_done += 1,
             ToLearner::Renewed { at } if self.lease_requested_at.is_some() => {
+                self.close_ended(server);
+                self.cancel_lapsed_handshakes(server);
                 server.renew_lease(at);
-                server.zab_event(roo_zab::Event::LeaderAnswered { sent_at: at });
             }
             ToLearner::Renewed { .. } => {}
+            ToLearner::SessionEnded { session } => {
+                if server.sessions.find(session).is_some()
+                    || self.revalidating.0.contains_key(&session)
+                {
+                    self.ended.insert(session);
+                }
+            }
             // `Replica::on_leader_message` handles digest messages, whatever the role.
             ToLearner::DigestRequest { .. } | ToLearner::DigestVerdict { .. } => {}
             ToLearner::ReadIndexed { id, zxid } => {
@@ -310,6 +387,10 @@ impl Learner {
                     // session. Accepting the client would give it a session that it no longer owns.
                     return server.close(waiting.conn, CloseReason::SessionMoved);
                 }
+                if valid && self.lease_requested_at.is_some() && waiting.has_waited(2, server.now) {
+                    return server.close(waiting.conn, CloseReason::NotServing);
+                }
+                self.touch_handshake(waiting);
                 server.allow_replay(waiting.conn, notified_upto);
                 on_revalidated(waiting, valid, after, server);
             }

@@ -1,5 +1,5 @@
 //! The messages on the link between a learner and its leader: Zab's packets and those of the
-//! replicas, in one ordered stream.
+//! replicas. They arrive in order, except that [heartbeats](PeerMessage::is_heartbeat) have their own.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -23,6 +23,20 @@ pub enum PeerMessage {
     ToLeader(ToLeader),
     /// A message from the leader's replica to a learner's.
     ToLearner(ToLearner),
+}
+
+impl PeerMessage {
+    /// Whether RooKeeper servers send this on a link's heartbeat connection, where no data delays it.
+    /// Messages on one connection keep their order, but may overtake those on the other.
+    #[must_use]
+    pub const fn is_heartbeat(&self) -> bool {
+        matches!(
+            self,
+            Self::Zab(roo_zab::Message::Ping { .. } | roo_zab::Message::Pong { .. })
+                | Self::ToLeader(ToLeader::Touched { .. } | ToLeader::Renew { .. })
+                | Self::ToLearner(ToLearner::Renewed { .. } | ToLearner::SessionEnded { .. })
+        )
+    }
 }
 
 /// A part of a snapshot. The parts arrive in order, and the snapshot is complete only with its
@@ -112,6 +126,8 @@ pub enum ToLearner {
     },
     /// The answer to `Renew`. The leader was still the leader after the request arrived.
     Renewed { at: Time },
+    /// A session has ended, and later renewals don't cover it. Its transaction may be far behind.
+    SessionEnded { session: SessionId },
     /// The answer to `ReadIndex`. The leader was still the leader after the request arrived.
     ReadIndexed {
         /// The number of the request.

@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::settings::ReadMode;
 use roo_state::progress::Progress;
 use roo_state::state::{Change, State};
 use roo_zab::message::LinkId;
@@ -90,7 +91,10 @@ impl Replica {
 
     /// Creates a server of an ensemble. It starts looking for a leader in [`Replica::start`].
     #[must_use]
-    pub fn member(config: Config, zab: Zab, now: Time) -> Self {
+    pub fn member(config: Config, mut zab: Zab, now: Time) -> Self {
+        if config.read_mode == ReadMode::Leader {
+            zab.forbid_commits_at_followers();
+        }
         let role_state = RoleState::Looking { since: now };
         Self::new(config, role_state, Some(Box::new(zab)), now)
     }
@@ -336,7 +340,7 @@ impl Replica {
     }
 
     fn finish_event(&mut self, state: &State) {
-        self.execute_zab();
+        self.execute_zab_and_answer();
         self.compare_digests(state);
         self.server
             .rounds

@@ -1,6 +1,6 @@
 //! Batches linearizable reads into numbered rounds that share one read-index request.
 //!
-//! The read index is the leader's last committed zxid; a read is served once the local state has
+//! The read index is the last zxid that may be committed; a read is served once the local state has
 //! reached it. One round is open at a time. Reads that arrive meanwhile join the next round,
 //! because the open one's index may miss a write that completed before they arrived.
 

@@ -36,6 +36,14 @@ pub(crate) struct Handshake {
     pub(crate) timeout_ms: i32,
     /// Whether the session will be read-only; `None` if the client doesn't support this flag.
     pub(crate) read_only: Option<bool>,
+    pub(crate) arrived: Time,
+}
+
+impl Handshake {
+    /// Whether the client had waited for more than this many halves of its timeout at `at`.
+    pub(crate) fn has_waited(&self, halves: u64, at: Time) -> bool {
+        at.millis_since(self.arrived) > u64::from(self.timeout_ms.unsigned_abs()) * halves / 2
+    }
 }
 
 /// A client's request that waits for the result of its transaction.

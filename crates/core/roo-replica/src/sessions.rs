@@ -91,6 +91,11 @@ impl TrackedSession {
         }
     }
 
+    /// Whether a leader must assume that the session's client is connected to the learner `peer`.
+    pub(crate) fn may_be_at(&self, peer: ServerId) -> bool {
+        [Some(Owner::Learner(peer)), Some(Owner::Inherited)].contains(&self.owner)
+    }
+
     const fn new(timeout_ms: i32, expires_at: Time, owner: Option<Owner>) -> Self {
         Self {
             timeout_ms,

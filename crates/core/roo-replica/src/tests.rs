@@ -339,6 +339,7 @@ impl Server {
             recovery_status: RecoveryStatus::Intact,
             kind: PeerKind::RooKeeper,
             priority: 1,
+            is_resuming: false,
             configured: listed,
         });
         this.receive(Message::AckEpoch {

@@ -65,12 +65,12 @@ impl Config {
         self.tick_ms.saturating_mul(self.sync_limit)
     }
 
-    /// How many bytes of records a learner that is behind gets from memory at a time.
-    pub(crate) const fn sync_batch_bytes(&self) -> usize {
-        self.commit_log_bytes / 64
+    /// How many bytes of records a leader adds to a link's queue before it waits for room.
+    pub(crate) fn max_queued_bytes(&self) -> usize {
+        (self.commit_log_bytes / 8).max(1)
     }
 
-    /// How many bytes of records may stay in memory for a learner that is catching up. It gets
+    /// How many bytes of records may stay in memory for a learner that is behind. It gets
     /// older records from the log.
     pub(crate) const fn max_pinned_bytes(&self) -> usize {
         self.commit_log_bytes.saturating_mul(2)

@@ -293,6 +293,11 @@ impl Log {
         }
     }
 
+    /// Whether the state includes a record after `upto` that isn't known to be committed.
+    pub(crate) fn has_applied_uncommitted(&self, upto: Zxid) -> bool {
+        self.delivered.counter() > 0 && self.delivered > upto.max(self.commit_mark)
+    }
+
     /// Where the history ends if a leader demands that it end with `to`. `None` if the state
     /// includes later records, or the history doesn't contain `to`.
     pub(crate) fn truncation_point(&self, to: Zxid) -> Option<Zxid> {

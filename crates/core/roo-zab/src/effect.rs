@@ -215,6 +215,8 @@ pub enum LinkEffect {
     },
     /// Close a link. [`crate::Event::LinkClosed`] may or may not follow.
     Close { link: LinkId, why: CloseReason },
+    /// Report [`crate::Event::LinkHasSpace`] as soon as the link's queue is short, unless the link closes.
+    AwaitSpace { link: LinkId },
     /// Replace the connection to a peer's election port. [`crate::Event::Reachable`] follows as
     /// soon as a new one is open.
     Redial { peer: ServerId },
@@ -294,8 +296,4 @@ pub enum HistoryPurpose {
     /// The learner has already received a snapshot or earlier records, so the requested records
     /// must be read even if a snapshot would be cheaper.
     Continue,
-    /// Flow control only: the leader has the next records in memory, and waits for room in the
-    /// link's queue. One [`crate::Event::HistoryRead`], with any content, signals that there is
-    /// room.
-    AwaitSpace,
 }

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::ids::{ServerId, Zxid};
 
 use crate::batch::Batch;
 use crate::effect::TransferReason;
@@ -70,10 +70,12 @@ pub enum Event {
     LinkClosed { link: LinkId },
     /// A packet has arrived.
     Received { link: LinkId, message: Message },
-    /// Bytes of a message have arrived, so the peer isn't silent. The message may be incomplete, or
-    /// not for Zab. The transport's keep-alives must not cause this event, because they continue
-    /// while the peer hangs.
-    Receiving { link: LinkId },
+    /// Bytes have arrived on a link's data connection. Their message may be incomplete, or not for Zab.
+    Receiving { link: LinkId, bytes: usize },
+    /// The peer's replica is busy with a long step, and sends this instead of its heartbeats.
+    KeepAlive { link: LinkId },
+    /// The answer to [`crate::effect::LinkEffect::AwaitSpace`].
+    LinkHasSpace { link: LinkId },
     /// The leader's replica proposes transactions, beginning with the zxid from [`crate::Zab::next_zxid`].
     Propose { batch: Batch },
     /// The leader's replica needs confirmation that this server still leads.
@@ -92,9 +94,6 @@ pub enum Event {
     /// This server was suspended, for example by a stopped process or a VM migration. Messages that
     /// arrived in the meantime are still unread, so no peer counts as silent for the next tick.
     ProcessPaused,
-    /// The leader has answered a request that this learner sent at `sent_at`. A caller that reports
-    /// this must send such a request at every heartbeat, because they measure the link's delay.
-    LeaderAnswered { sent_at: Time },
     /// All appended records up to `upto` are durable.
     LogDurable {
         /// The last durable record.

@@ -70,6 +70,11 @@ impl Window {
         self.records.range(start..)
     }
 
+    /// Whether the history may have a record after `after` and up to `upto`, in memory or not.
+    pub(crate) fn has_records_between(&self, after: Zxid, upto: Zxid) -> bool {
+        after < self.base || self.after(after).next().is_some_and(|it| it.zxid <= upto)
+    }
+
     /// The last zxid that isn't after `zxid`, if the window still has it.
     pub(crate) fn at_or_before(&self, zxid: Zxid) -> Option<Zxid> {
         let end = self.records.partition_point(|record| record.zxid <= zxid);
@@ -168,6 +173,10 @@ pub(crate) fn plan(
         return Plan::Snapshot;
     }
     match window.at_or_before(last) {
+        // The learner keeps the records after `end`, which it may have committed before the leader.
+        Some(common) if common == last && learner.kind == PeerKind::RooKeeper => Plan::Diff {
+            after: last.min(end),
+        },
         Some(common) => from_common_point(learner, common.min(end), end),
         None => Plan::ReadLog,
     }

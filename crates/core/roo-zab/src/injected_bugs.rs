@@ -68,6 +68,14 @@ pub enum Bug {
     IgnoredLineage,
     /// A server that returns with a later epoch of an abandoned timeline stands for election.
     RevivedTimeline,
+    /// A follower commits what its leader has on disk, without waiting for its own disk.
+    CommitBeforeOwnSync,
+    /// A leader sends DURABLE to followers that aren't a quorum together with it.
+    DurableWithoutQuorum,
+    /// A leader's read index lacks what its followers may have committed before it.
+    StaleReadIndex,
+    /// A leader answers a learner that is behind before it has sent the earlier commits.
+    OvertakenCommits,
 }
 
 /// The server's bug, if any.

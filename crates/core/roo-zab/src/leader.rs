@@ -20,6 +20,7 @@ mod fetch;
 mod heartbeats;
 mod learner_link;
 pub(crate) mod member_changes;
+mod progress;
 pub(crate) mod rivals;
 mod synchronisation;
 mod transfer;
@@ -38,7 +39,7 @@ use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Recover
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
-use learner_link::{LearnerLink, LearnerStep, LogProgress};
+use learner_link::{LearnerLink, LearnerStep};
 use rivals::Rivals;
 use transfer::{DiskLag, Transfer};
 
@@ -112,6 +113,8 @@ pub(crate) struct Leader {
     /// The number of the last round of pings. Rounds start at 1.
     ping_round: u64,
     confirmation: Confirmation,
+    /// The highest zxid in a DURABLE, also on links that have closed since.
+    pub(crate) announced: Zxid,
     /// The previous ensemble, and the last proposal made while it was active. Proposals up to that
     /// one also need a quorum of the previous ensemble. Cleared when that proposal is committed.
     previous_ensemble: Option<(Arc<Ensemble>, Zxid)>,
@@ -142,6 +145,7 @@ impl Leader {
             ping_at: server.in_ms(server.config.heartbeat_ms),
             ping_round: 0,
             confirmation: Confirmation::default(),
+            announced: Zxid::ZERO,
             previous_ensemble: None,
             history_epoch: server.log.current_epoch,
             transfer: None,
@@ -221,7 +225,7 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        (learner.last_activity_at, learner.detector.missed_heartbeats) = (server.now, 0);
+        learner.last_activity_at = server.now;
         match (message, &learner.step) {
             (
                 Message::FollowerInfo {
@@ -232,10 +236,12 @@ impl Leader {
                     configured,
                     kind,
                     priority,
+                    is_resuming,
                 },
                 LearnerStep::AwaitInfo,
             ) => {
                 learner.priority = priority;
+                learner.is_resuming = is_resuming;
                 learner.observer = observer;
                 learner.recovery_status = recovery_status;
                 learner.history.kind = kind;
@@ -269,16 +275,7 @@ impl Leader {
             (Message::Pong { round }, LearnerStep::Synced) => {
                 self.on_pong(link, round, server, effects)
             }
-            (
-                Message::Pong { .. },
-                LearnerStep::SendingSnapshot
-                | LearnerStep::ReadingLog(LogProgress {
-                    has_sent_sync_header: true,
-                    ..
-                })
-                | LearnerStep::AwaitSpace { .. }
-                | LearnerStep::AwaitNewLeaderAck,
-            ) => {
+            (Message::Pong { .. }, _) if learner.gets_pings() => {
                 let connected_at = learner.stable_since;
                 self.on_sync_progress(connected_at, server);
                 NextRole::Stay
@@ -357,7 +354,9 @@ impl Leader {
         if self.stage == LeaderStage::AwaitAckEpochQuorum {
             self.try_finish_discovery(server, effects);
         }
-        self.advance(server, effects)
+        let next = self.advance(server, effects);
+        self.announce_durable(server, effects);
+        next
     }
 
     /// While a new leader waits for its first quorum, it watches the votes of the others. If too
@@ -593,7 +592,7 @@ impl Leader {
         let pinned_after = self
             .learners
             .values()
-            .filter_map(|learner| learner.pinned_after)
+            .filter_map(LearnerLink::pinned_after)
             .map(|pinned_after| server.log.retention_point(pinned_after, &server.config))
             .min();
         let Server { log, config, .. } = server;

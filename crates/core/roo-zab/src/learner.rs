@@ -11,6 +11,7 @@
 
 mod discovery;
 mod following;
+mod heartbeats;
 mod lineage;
 mod synchronisation;
 
@@ -27,6 +28,7 @@ use crate::event::EpochKind;
 use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::server::{NextRole, Server};
+use crate::silence::Silence;
 
 /// How many connection timeouts a dial may take if the leader already counts as unreachable. A
 /// server only joins such a leader if a quorum follows it, so giving up early would just start the
@@ -87,22 +89,21 @@ pub(crate) struct Learner {
     dialling_since: Time,
     /// How many connection timeouts opening a link may take.
     dial_timeouts: u64,
-    /// The time from which the leader's silence is measured: its last bytes, or the end of local
+    /// When the data connection last made progress or had nothing to carry, or the end of local
     /// work during which this server wasn't reading.
     last_activity_at: Time,
     /// When this server's next heartbeat is due.
     heartbeat_at: Time,
-    /// How many of this server's heartbeats have passed since the leader's last bytes.
-    missed_heartbeats: u64,
-    /// The earliest time for the next report of a synchronisation's progress.
-    report_progress_at: Time,
+    silence: Silence,
+    pub(crate) lag: heartbeats::Lag,
     /// When this server last sent a pong.
     last_pong_at: Time,
     /// The timeout in the leader's last ping.
     timeout_ms: Option<u64>,
-    /// When this server sent the last request that the leader has answered, or when it resumed
-    /// after a pause; see [`crate::Event::LeaderAnswered`].
-    pub(crate) answered_until: Option<Time>,
+    /// A RooKeeper leader has said on this link that its history is committed up to here.
+    leader_commit_mark: Zxid,
+    /// The zxid in the last DURABLE; never beyond the end of the log.
+    leader_durable: Zxid,
     /// Whether the leader had a quorum without this server at its last heartbeat.
     pub(crate) is_dispensable: bool,
     /// Why the leader steps down, if it names a successor.
@@ -115,7 +116,7 @@ pub(crate) struct Learner {
     /// Records to remove from memory at UPTODATE. Empty without the injected bug `Bug::Zk4925`.
     records_to_drop: Vec<Zxid>,
     /// The highest zxid that the leader has marked as committed during synchronisation. It's
-    /// delivered at UPTODATE, and is never beyond the end of the log.
+    /// delivered by UPTODATE, and is never beyond the end of the log.
     pending_commit: Zxid,
     /// The zxid in DIFF, TRUNC or SNAP.
     sync_point: Zxid,
@@ -157,11 +158,12 @@ impl Learner {
             },
             last_activity_at: server.now,
             heartbeat_at: server.now,
-            missed_heartbeats: 0,
-            report_progress_at: server.in_ticks(1),
+            silence: Silence::default(),
+            lag: heartbeats::Lag::default(),
             last_pong_at: server.now,
             timeout_ms: None,
-            answered_until: None,
+            leader_commit_mark: Zxid::ZERO,
+            leader_durable: Zxid::ZERO,
             is_dispensable: false,
             transfer_reason: TransferReason::Reconfiguration,
             deferred_packets: VecDeque::new(),
@@ -182,22 +184,11 @@ impl Learner {
     }
 
     pub(crate) fn next_deadline(&self, server: &Server) -> Option<Time> {
-        let heartbeat = self.sends_heartbeats().then_some(self.heartbeat_at);
+        let heartbeat = self.has_heartbeats().then_some(self.heartbeat_at);
         self.stage_deadline(server)
             .into_iter()
             .chain(heartbeat)
             .min()
-    }
-
-    /// Whether this server runs a heartbeat timer. It then sends pongs unprompted, because the
-    /// leader's pings may be queued after a snapshot or many records, and the leader would consider
-    /// it failed.
-    const fn sends_heartbeats(&self) -> bool {
-        matches!(self.leader_kind, PeerKind::RooKeeper)
-            && matches!(
-                self.stage,
-                LearnerStage::AwaitSnapshot | LearnerStage::Following
-            )
     }
 
     fn stage_deadline(&self, server: &Server) -> Option<Time> {
@@ -257,24 +248,6 @@ impl Learner {
     pub(crate) fn extend_deadlines(&mut self, server: &Server) {
         let missing_ms = server.in_ticks(1).millis_since(self.silent_at(server));
         self.last_activity_at = Time(self.last_activity_at.0.saturating_add(missing_ms));
-        self.answered_until = self.answered_until.and(Some(server.now));
-    }
-
-    /// After how many ms of silence the leader counts as failed; `None` if only `syncLimit` applies.
-    ///
-    /// On a congested link, TCP can stall for a whole round trip, and the pings that announce a
-    /// longer timeout are stuck, too. So this server also derives a timeout from how overdue the
-    /// leader's answers were while it was still sending. That counts double, because the backlog
-    /// may have grown since those requests were sent.
-    fn silence_timeout_ms(&self, server: &Server) -> Option<u64> {
-        let delay_ms = self
-            .answered_until
-            .map_or(0, |at| self.last_activity_at.millis_since(at));
-        let overdue_ms = delay_ms.checked_sub(server.config.heartbeat_timeout_ms);
-        let least_ms = overdue_ms.map_or(0, |ms| {
-            server.config.timeout_for_delay_ms(ms.saturating_mul(2))
-        });
-        self.timeout_ms.map(|ms| ms.max(least_ms))
     }
 
     pub(crate) fn on_deadline(
@@ -292,73 +265,6 @@ impl Learner {
         self.leave(CloseReason::Silent, effects)
     }
 
-    /// Counts the leader's silence in this server's own heartbeats; see `leader/heartbeats.rs`.
-    fn on_heartbeat(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        if !self.sends_heartbeats() || self.heartbeat_at > server.now {
-            return NextRole::Stay;
-        }
-        self.heartbeat_at = server.in_ms(server.config.heartbeat_ms);
-        // A server whose disk lags stops reading from its link, so the silence may not be the
-        // leader's.
-        let is_reading = server.log.durable == server.log.last();
-        let is_silent = server.now.millis_since(self.last_activity_at) > server.config.heartbeat_ms;
-        self.missed_heartbeats += u64::from(is_reading);
-        server.sync_time.on_heartbeat(&server.log);
-        let config = &server.config;
-        let grace_ms = config.grace_ms(server.sync_time.election_ms(config));
-        let silent_ms = config
-            .heartbeats_ms(self.missed_heartbeats)
-            .saturating_sub(grace_ms);
-        if is_silent
-            && self
-                .silence_timeout_ms(server)
-                .is_some_and(|ms| silent_ms >= ms)
-        {
-            server
-                .connectivity
-                .mark_unreachable_and_redial(self.leader, effects);
-            return self.leave(CloseReason::Silent, effects);
-        }
-        if is_silent || self.stage == LearnerStage::AwaitSnapshot {
-            self.send_pong(0, server, effects);
-        }
-        NextRole::Stay
-    }
-
-    /// Notes that the leader is sending. Its pings may be queued after a lot of data, so this
-    /// server sends pongs without waiting for them.
-    pub(crate) fn on_receiving(
-        &mut self,
-        link: LinkId,
-        server: &Server,
-        effects: &mut Vec<Effect>,
-    ) {
-        if link != self.link {
-            return;
-        }
-        (self.last_activity_at, self.missed_heartbeats) = (server.now, 0);
-        let is_discovering = matches!(
-            self.stage,
-            LearnerStage::Dialling
-                | LearnerStage::AwaitLeaderInfo
-                | LearnerStage::AwaitAcceptedEpoch
-                | LearnerStage::AwaitSync
-        );
-        // A little more than a heartbeat, because these bytes may be the next ping.
-        let is_due =
-            server.now.millis_since(self.last_pong_at) > server.config.heartbeats_ms(3) / 2;
-        if is_due && !is_discovering && self.leader_kind == PeerKind::RooKeeper {
-            self.send_pong(0, server, effects);
-        }
-    }
-
-    /// Answers a round of pings. Round 0 is only a sign of life.
-    fn send_pong(&mut self, round: u64, server: &Server, effects: &mut Vec<Effect>) {
-        self.last_pong_at = server.now;
-        let (link, message) = (self.link, Message::Pong { round });
-        effects.push(Effect::Send { link, message });
-    }
-
     pub(crate) fn on_received(
         &mut self,
         link: LinkId,
@@ -369,7 +275,18 @@ impl Learner {
         if link != self.link || self.stage == LearnerStage::Dialling {
             return NextRole::Stay;
         }
-        (self.last_activity_at, self.missed_heartbeats) = (server.now, 0);
+        if let Message::Ping {
+            round,
+            zxid,
+            witnessed,
+            timeout_ms,
+        } = message
+        {
+            self.timeout_ms = timeout_ms;
+            self.on_ping(round, zxid, &witnessed, server, effects);
+            return NextRole::Stay;
+        }
+        self.last_activity_at = server.now;
         if matches!(
             self.stage,
             LearnerStage::AwaitLeaderInfo | LearnerStage::AwaitSync
@@ -448,13 +365,21 @@ impl Learner {
         NextRole::Stay
     }
 
-    pub(crate) fn on_log_durable(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
-        self.report_sync_progress(server, effects);
+    pub(crate) fn on_log_durable(
+        &mut self,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        // A server whose disk is behind stops reading from its link.
+        self.last_activity_at = server.now;
         match self.stage {
             LearnerStage::AwaitHistory { end } if server.log.durable >= end => {
                 self.adopt_epoch(server, effects);
             }
-            LearnerStage::Following => self.acknowledge(server, effects),
+            LearnerStage::Following => {
+                self.acknowledge(server, effects);
+                return self.commit_durable(server, effects);
+            }
             LearnerStage::Dialling
             | LearnerStage::AwaitLeaderInfo
             | LearnerStage::AwaitAcceptedEpoch
@@ -466,23 +391,7 @@ impl Learner {
             | LearnerStage::AwaitCurrentEpoch
             | LearnerStage::AwaitUpToDate => self.acknowledge_too_early(server, effects),
         }
-    }
-
-    /// Tells the leader, at most once per tick, that a synchronisation has advanced on disk. Both
-    /// then wait for another `initLimit`.
-    fn report_sync_progress(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        if !matches!(
-            self.stage,
-            LearnerStage::Syncing | LearnerStage::AwaitHistory { .. }
-        ) {
-            return;
-        }
-        // A server whose disk is behind stops reading from its link.
-        self.last_activity_at = server.now;
-        if self.leader_kind == PeerKind::RooKeeper && self.report_progress_at <= server.now {
-            self.report_progress_at = server.in_ticks(1);
-            self.send_pong(0, server, effects);
-        }
+        NextRole::Stay
     }
 
     /// Whether only a snapshot can bring this server up to date.
@@ -499,6 +408,15 @@ impl Learner {
     /// new connection succeeds. Otherwise the next election would choose it again, and fail in the
     /// same way.
     pub(crate) fn end(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {
+        if self.stage == LearnerStage::Following {
+            // If no record has arrived, the leader's logs may not reach back far enough to resume.
+            let has_advanced = server.log.last() > self.sync_point;
+            server.resumes_until = server.in_ticks(if has_advanced {
+                server.config.sync_limit
+            } else {
+                0
+            });
+        }
         let never_connected =
             self.stage == LearnerStage::Dialling && server.connectivity.sends_reports(self.leader);
         if never_connected && !server.connectivity.is_unreachable(self.leader) {

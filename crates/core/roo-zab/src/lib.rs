@@ -12,6 +12,7 @@
 //! - `server`, `durable` and `membership`: the state that all roles share
 //! - `election`, `leader` and `learner`: the roles
 //! - `connectivity`: which candidates can be reached
+//! - `silence`: for how long a peer has sent no heartbeat
 //! - `sync_time`: how long disk syncs take, and so how long an election would take
 //! - `history`: how to bring a learner up to date
 //! - [`batch`][]: the unit in which transactions are proposed, sent and logged
@@ -45,6 +46,7 @@ pub mod message;
 mod quorum;
 mod reconfig_view;
 mod server;
+mod silence;
 pub mod status;
 mod sync_time;
 pub mod trace;
@@ -56,7 +58,7 @@ pub use effect::{Effect, Role};
 pub use event::Event;
 pub use leader::member_changes::{MemberChange, MemberStep};
 pub use message::{Message, Notification, PeerKind, Proposal, RecoveryStatus};
-pub use quorum::weight;
+pub use quorum::{is_quorum, weight};
 pub use status::Status;
 pub use zab::Zab;
 

@@ -140,6 +140,9 @@ pub enum Message {
         kind: PeerKind,
         /// See [`crate::Config::priority`].
         priority: u32,
+        /// Whether the learner served clients until it lost its link a moment ago. It would rather
+        /// serve them again at once than catch up first.
+        is_resuming: bool,
     },
     /// Leader: its epoch.
     LeaderInfo {
@@ -190,6 +193,9 @@ pub enum Message {
         /// Covers all earlier records too.
         zxid: Zxid,
     },
+    /// Leader, to a RooKeeper follower that is a quorum together with it: the leader's log is durable
+    /// up to `zxid`. These records are committed as soon as they're durable at the follower, too.
+    Durable { zxid: Zxid },
     /// Leader: everything up to `zxid` is committed.
     Commit {
         /// Covers all earlier proposals too.
@@ -225,7 +231,7 @@ pub enum Message {
     Ping {
         /// The number of the ping round.
         round: u64,
-        /// The last proposed zxid.
+        /// The last committed zxid; in Apache's protocol, the last proposed one.
         zxid: Zxid,
         /// The last committed zxid that each synchronised voter has on disk. Only the pings at
         /// heartbeats carry this; it's empty in the others.
@@ -236,7 +242,7 @@ pub enum Message {
     },
     /// Learner: the answer to a ping.
     Pong {
-        /// The round of the ping; 0 in a heartbeat of a learner that receives no pings.
+        /// The round of the ping; 0 from a learner that hasn't adopted the epoch yet.
         round: u64,
     },
 }

@@ -7,7 +7,7 @@ use roo_proto::ids::ServerId;
 
 /// Whether the servers for which `is_included` returns true form a quorum of the ensemble. Servers
 /// without a vote never count. Java: `QuorumVerifier.containsQuorum`.
-pub(crate) fn is_quorum(ensemble: &Ensemble, is_included: impl Fn(ServerId) -> bool) -> bool {
+pub fn is_quorum(ensemble: &Ensemble, is_included: impl Fn(ServerId) -> bool) -> bool {
     match &ensemble.voting {
         Voting::Majority => {
             let voters = ensemble.voters().count();

@@ -75,6 +75,10 @@ pub(crate) struct Server {
     pub(crate) last_handover: Option<crate::effect::Handover>,
     /// The epoch in which this process last served as a learner.
     pub(crate) followed_epoch: Option<u32>,
+    /// Until when this server asks to resume; see [`crate::Message::FollowerInfo::is_resuming`].
+    pub(crate) resumes_until: Time,
+    /// Whether this server sends [`crate::Message::Durable`] when it leads.
+    pub(crate) announces_durable: bool,
     pub(crate) sync_time: SyncTime,
     pub(crate) connectivity: Connectivity,
 }

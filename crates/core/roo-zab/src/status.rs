@@ -124,6 +124,9 @@ pub struct Status {
     pub durable: Zxid,
     /// The last zxid delivered to the state.
     pub delivered: Zxid,
+    /// For how long this learner has known of a committed record that hasn't arrived, in ms. Its reads
+    /// are that stale. Always 0 under Apache's leaders, whose pings don't overtake records.
+    pub lag_ms: u64,
 }
 
 pub(crate) const fn leader_phase(leader: &Leader) -> Phase {

@@ -11,4 +11,5 @@ mod leading;
 mod recovery;
 mod reports;
 mod slow_disks;
+mod slow_links;
 mod transcripts;

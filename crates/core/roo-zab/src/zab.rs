@@ -101,6 +101,8 @@ impl Zab {
                 has_seen_withdrawal: false,
                 last_handover: None,
                 followed_epoch: None,
+                resumes_until: Time(0),
+                announces_durable: true,
                 sync_time: SyncTime::default(),
                 connectivity: Connectivity::default(),
                 last_link: 0,
@@ -139,6 +141,12 @@ impl Zab {
     /// Sets how much memory the backlog may use beyond [`Config::max_unsynced_bytes`].
     pub const fn set_spare_bytes(&mut self, bytes: usize) {
         self.server.log.spare_bytes = bytes;
+    }
+
+    /// Makes this server, whenever it leads, the first to know of each commit. It needs that if it
+    /// serves reads without [`Self::read_index`] that must see every completed write.
+    pub const fn forbid_commits_at_followers(&mut self) {
+        self.server.announces_durable = false;
     }
 
     /// Starts the first election.
@@ -219,12 +227,6 @@ impl Zab {
         }
     }
 
-    fn on_leader_answered(&mut self, sent_at: Time) {
-        if let RoleState::Learning(learner) = &mut self.role_state {
-            learner.answered_until = learner.answered_until.max(Some(sent_at));
-        }
-    }
-
     fn dispatch(&mut self, event: Event, effects: &mut Vec<Effect>) -> NextRole {
         match event {
             Event::Reachable { peer, connect_ms } => self.on_reachable(peer, connect_ms, effects),
@@ -234,15 +236,12 @@ impl Zab {
                 return self.on_notified(from, notification, effects);
             }
             Event::LinkAccepted { link, peer } => return self.on_accepted(link, peer, effects),
-            Event::LinkOpened { link } => {
-                if let RoleState::Learning(learner) = &mut self.role_state {
-                    learner.on_opened(link, &self.server, effects);
-                }
-            }
             Event::LinkClosed { link } => return self.on_closed(link, effects),
             Event::Received { link, message } => return self.on_received(link, message, effects),
-            Event::Receiving { link } => self.on_receiving(link, effects),
-            Event::LeaderAnswered { sent_at } => self.on_leader_answered(sent_at),
+            Event::LinkOpened { link }
+            | Event::Receiving { link, .. }
+            | Event::KeepAlive { link }
+            | Event::LinkHasSpace { link } => self.on_link_activity(link, &event, effects),
             Event::Propose { batch } => {
                 let RoleState::Leading(leader) = &mut self.role_state else {
                     panic!(
@@ -321,7 +320,7 @@ impl Zab {
         server.log.on_durable(upto);
         match &mut self.role_state {
             RoleState::Leading(leader) => return leader.on_log_durable(server, effects),
-            RoleState::Learning(learner) => learner.on_log_durable(server, effects),
+            RoleState::Learning(learner) => return learner.on_log_durable(server, effects),
             RoleState::Draining { .. } | RoleState::Looking => {}
         }
         NextRole::Stay
@@ -602,11 +601,20 @@ impl Zab {
         }
     }
 
-    fn on_receiving(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
-        match &mut self.role_state {
-            RoleState::Leading(leader) => leader.on_receiving(link, &self.server),
-            RoleState::Learning(learner) => learner.on_receiving(link, &self.server, effects),
-            RoleState::Draining { .. } | RoleState::Looking => {}
+    fn on_link_activity(&mut self, link: LinkId, event: &Event, effects: &mut Vec<Effect>) {
+        use RoleState::{Leading, Learning};
+        let server = &mut self.server;
+        match (&mut self.role_state, event) {
+            (Leading(it), Event::Receiving { bytes, .. }) => {
+                it.on_receiving(link, *bytes, server, effects)
+            }
+            (Leading(it), Event::KeepAlive { .. }) => it.on_keep_alive(link, server),
+            (Leading(it), Event::LinkHasSpace { .. }) => it.on_space(link, server, effects),
+            (Learning(it), _) if it.link != link => {}
+            (Learning(it), Event::LinkOpened { .. }) => it.on_opened(link, server, effects),
+            (Learning(it), Event::Receiving { bytes, .. }) => it.on_receiving(*bytes, server),
+            (Learning(it), Event::KeepAlive { .. }) => it.on_keep_alive(server),
+            _ => {}
         }
     }
 

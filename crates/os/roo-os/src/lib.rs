@@ -7,7 +7,6 @@
 //! | [`memory`] | how much memory the machine and the container have |
 //! | [`allocator`] | a server's settings for glibc's allocator |
 //! | [`disk`] | direct I/O, holes, the page cache, and the identity of file systems |
-//! | [`tcp`] | the send queue of a socket |
 //! | [`timer`] | the monotonic clock, and precise timeouts |
 //! | [`user`] | the names of users |
 //!
@@ -21,7 +20,6 @@ pub mod allocator;
 pub mod disk;
 pub mod memory;
 pub mod process;
-pub mod tcp;
 pub mod timer;
 pub mod user;
 

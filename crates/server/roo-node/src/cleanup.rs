@@ -228,8 +228,8 @@ mod tests {
             max_bytes: u64::MAX,
         });
         let exemptions = Exemptions {
-            upto: None,
             unsaved,
+            ..Exemptions::default()
         };
         let report = purge_retained(&disk, &dir, 3, exemptions, measure, |it| {
             it.zxid.0 <= intact_upto

@@ -35,6 +35,9 @@ pub struct AdaptiveGroupCommit {
     /// The zxid that is reached when every client that was answered has written again, and when to
     /// stop waiting for it.
     expected: Option<(Zxid, Duration)>,
+    /// The last proposal from before the followers were told that they may commit. Their clients can
+    /// write again before this server has committed, so later proposals count as expected ones.
+    before_announcement: Option<Zxid>,
     /// Since when proposals have been held back.
     held_since: Option<Duration>,
     credit: u32,
@@ -60,10 +63,17 @@ impl AdaptiveGroupCommit {
             return;
         }
         self.pause_left = self.pause_left.saturating_sub(1);
-        let proposed = held.unwrap_or(self.released).max(applied);
+        let held = self.before_announcement.take().or(held);
+        let proposed = held.unwrap_or(applied).max(self.released).max(applied);
         let from = self.expected.map_or(proposed, |(zxid, _)| zxid);
         let answered = applied.0.saturating_sub(before.0);
         self.expected = Some((Zxid(from.0.saturating_add(answered)), now + max_delay));
+    }
+
+    /// Records that followers may now answer writes, while the proposals up to `held` are held back.
+    pub fn on_announcement(&mut self, held: Option<Zxid>) {
+        self.before_announcement
+            .get_or_insert(held.unwrap_or(self.released));
     }
 
     /// How much longer the proposals up to `held` should wait. The total is at most three times
@@ -132,7 +142,9 @@ pub fn can_hold(messages: &[PeerMessage]) -> bool {
             true
         }
         (_, None) => true,
-        (PeerMessage::Zab(Message::Commit { zxid }), Some(first)) => *zxid < first,
+        (PeerMessage::Zab(Message::Commit { zxid } | Message::Durable { zxid }), Some(first)) => {
+            *zxid < first
+        }
         (_, Some(_)) => false,
     })
 }
@@ -234,6 +246,15 @@ mod tests {
         group_commit.on_release(Zxid(1));
         assert_eq!(group_commit.delay(Zxid(2), SYNC, now), Some(3 * SYNC));
         assert_eq!(group_commit.delay(Zxid(3), SYNC, now + 3 * SYNC), None);
+    }
+
+    #[test]
+    fn a_followers_client_that_returns_before_the_commit_is_not_waited_for() {
+        let (mut group_commit, now) = (AdaptiveGroupCommit::default(), Duration::ZERO);
+        group_commit.on_release(Zxid(1));
+        group_commit.on_announcement(None);
+        group_commit.on_commit(Zxid(1), Some(Zxid(2)), SYNC, now);
+        assert_eq!(group_commit.delay(Zxid(2), SYNC, now), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use roo_proto::ids::Zxid;
 use roo_replica::peer_message::PeerMessage;
 use roo_store::injected_bugs::{self, Bug};
-use roo_zab::message::LinkId;
+use roo_zab::message::{LinkId, Message};
 
 use crate::group_commit::{AdaptiveGroupCommit, Messages, can_hold, take_non_proposals};
 use crate::worker::Job;
@@ -43,6 +43,9 @@ impl<S> Default for Outbox<S> {
 
 impl<S> Outbox<S> {
     pub fn push_message(&mut self, link: LinkId, message: PeerMessage) {
+        if matches!(message, PeerMessage::Zab(Message::Durable { .. })) {
+            self.group_commit.on_announcement(self.last_record());
+        }
         match self.messages.iter_mut().find(|(to, _)| *to == link) {
             Some((_, queue)) => queue.push(message),
             None => self.messages.push((link, vec![message])),

@@ -36,10 +36,12 @@ pub trait PeerEvents: Send + Sync {
         }
     }
 
-    /// Reports that bytes of a message have arrived on a link, even if the message is incomplete,
-    /// or that the peer is still taking in a backlog that may hold up its messages.
-    /// Calls are some milliseconds apart. Keep-alive probes don't count. Must not block.
-    fn on_receiving(&self, _link: LinkId) {}
+    /// Reports that `bytes` have arrived on a link's data connection, even if their message is
+    /// incomplete. Calls are some milliseconds apart, and very small reads don't count. Must not block.
+    fn on_receiving(&self, _link: LinkId, _bytes: usize) {}
+
+    /// Answers [`crate::PeerLinks::await_space`], on any thread. Must not block.
+    fn on_space(&self, _link: LinkId) {}
 
     /// Reports the cluster id of a peer that this server has dialled, and whether it runs RooKeeper
     /// or Apache ZooKeeper, which sends no cluster id. Called before any other event of the new
@@ -92,6 +94,8 @@ pub enum PeerEvent {
         /// Its share of the link's receive budget.
         permit: Permit,
     },
+    /// The peer has called [`crate::PeerLinks::keep_alive`].
+    KeepAlive { link: LinkId, permit: Permit },
     /// This server can't listen for others and has given up.
     ListenFailed {
         /// What is wrong and what to do.

@@ -1,7 +1,7 @@
 //! The protocol of RooKeeper servers: a gRPC service with one bidirectional stream per connection.
 //!
-//! Each server dials all others to send them notifications, and a learner dials its leader for a
-//! link; both use the same port. With one stream per connection, a slow link never blocks another
+//! Each server dials all others to send them notifications, and a learner dials its leader twice for a
+//! link; all use the same port. With one stream per connection, a slow link never blocks another
 //! one, and the end of a stream also ends its connection. docs/internals/peer-wire.md describes the
 //! frames.
 //!
@@ -20,7 +20,6 @@ mod generated;
 pub(crate) mod handshake;
 pub(crate) mod link;
 mod preface;
-mod progress;
 pub(crate) mod queries;
 mod read_limit;
 #[cfg(test)]

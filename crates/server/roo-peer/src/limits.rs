@@ -21,7 +21,7 @@ pub(crate) const MAX_UNIDENTIFIED: usize = 256;
 pub(crate) const RESERVED_PER_MEMBER: usize = 16;
 /// How many bytes to read from a peer that hasn't identified itself.
 pub(crate) const UNIDENTIFIED_BYTES: usize = 64 << 10;
-/// Maximum number of connections with one identified peer. Normally there are two, and two more
+/// Maximum number of connections with one identified peer. Normally there are three, and three more
 /// while old ones are closing.
 pub(crate) const MAX_CONNECTIONS_PER_PEER: usize = 16;
 /// Maximum number of connected peers from outside the ensemble.

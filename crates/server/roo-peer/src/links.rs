@@ -278,6 +278,11 @@ impl PeerLinks {
         self.shared.registry.has_space(link)
     }
 
+    /// Calls [`PeerEvents::on_space`] as soon as [`PeerLinks::has_space`] is true.
+    pub fn await_space(&self, link: LinkId) {
+        self.shared.registry.await_space(link);
+    }
+
     /// Closes a link. Queued messages are still sent if the peer reads them within a second. No
     /// [`crate::PeerEvent::LinkClosed`] follows, but events already being delivered may still
     /// arrive.

@@ -37,7 +37,8 @@ pub struct Parameters {
     /// Maximum size of a message. Must be the same on all servers; a larger message closes its
     /// link.
     pub max_message_bytes: usize,
-    /// Maximum size of a link's send queue; the link is closed if it's exceeded.
+    /// Maximum size of a link's send queue; the link is closed if it's exceeded. Between RooKeeper
+    /// servers, flow control keeps the queue far shorter.
     pub send_queue_bytes: usize,
     /// [`crate::PeerLinks::send_bulk`] waits while more than this is queued.
     pub bulk_bytes: usize,

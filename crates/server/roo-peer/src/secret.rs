@@ -65,6 +65,7 @@ impl Exchange {
         let purpose = match self.purpose {
             Purpose::Election => 1,
             Purpose::Follow => 2,
+            Purpose::Heartbeats => 4,
             Purpose::Query => 3,
         };
         // This is unambiguous: the label is constant, all other parts have a fixed length, and only

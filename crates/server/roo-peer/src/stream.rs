@@ -17,9 +17,8 @@ pub(crate) use self::monitor::IdleTimer;
 use self::monitor::Monitor;
 
 /// Implements `AsyncWrite` for a wrapper that only changes what is read from its `stream`.
-/// The optional method is called with the number of bytes after each write.
 macro_rules! writes_through {
-    ($wrapper:ident $(, $on_write:ident)?) => {
+    ($wrapper:ident) => {
         impl<S: AsyncWrite + Unpin> AsyncWrite for $wrapper<S> {
             fn poll_write(
                 mut self: Pin<&mut Self>,
@@ -27,7 +26,6 @@ macro_rules! writes_through {
                 bytes: &[u8],
             ) -> Poll<io::Result<usize>> {
                 Pin::new(&mut self.stream).poll_write(context, bytes)
-                    $(.map_ok(|bytes| { self.$on_write(bytes); bytes }))?
             }
 
             fn poll_flush(
@@ -50,7 +48,6 @@ macro_rules! writes_through {
                 buffers: &[io::IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
                 Pin::new(&mut self.stream).poll_write_vectored(context, buffers)
-                    $(.map_ok(|bytes| { self.$on_write(bytes); bytes }))?
             }
 
             fn is_write_vectored(&self) -> bool {
@@ -80,12 +77,6 @@ impl<S> Socket<S> {
             monitor: None,
         }
     }
-
-    const fn on_write(&mut self, bytes: usize) {
-        if let Some(monitor) = &mut self.monitor {
-            monitor.on_write(bytes);
-        }
-    }
 }
 
 impl AsyncRead for Socket {
@@ -98,7 +89,7 @@ impl AsyncRead for Socket {
         let before = buffer.filled().len();
         let result = Pin::new(&mut *stream).poll_read(context, buffer);
         match monitor {
-            Some(monitor) if result.is_pending() => monitor.poll_idle(stream, context)?,
+            Some(monitor) if result.is_pending() => monitor.poll_idle(context)?,
             Some(monitor) => monitor.on_read(buffer.filled().len() - before),
             None => {}
         }
@@ -106,14 +97,14 @@ impl AsyncRead for Socket {
     }
 }
 
-writes_through!(Socket, on_write);
+writes_through!(Socket);
 
 /// Makes a stream's socket report its progress from now on. Reads then fail if nothing arrives in
 /// response to the keep-alive probes, which the caller must send.
 pub(crate) fn start_monitor(
     stream: &mut PeerStream,
     idle: IdleTimer,
-    on_progress: impl FnMut() + Send + Sync + 'static,
+    on_progress: impl FnMut(usize) + Send + Sync + 'static,
 ) {
     let socket = match stream {
         Either::Left(socket) => socket,
@@ -127,8 +118,10 @@ pub(crate) fn start_monitor(
 pub(crate) enum Purpose {
     /// Votes in leader elections.
     Election,
-    /// Replication between a learner and its leader.
+    /// The data connection of a link between a learner and its leader.
     Follow,
+    /// The heartbeat connection of such a link.
+    Heartbeats,
     /// Diagnostic queries.
     Query,
 }

@@ -69,6 +69,7 @@ struct Inbox {
     arrived: Condvar,
     /// How often links have reported that they are receiving.
     receiving: Mutex<usize>,
+    links_with_space: Mutex<Vec<LinkId>>,
     /// What the peers that this server has dialled have reported.
     histories: Mutex<BTreeMap<ServerId, Option<ClusterId>>>,
 }
@@ -86,7 +87,11 @@ impl PeerEvents for Inbox {
         self.arrived.notify_all();
     }
 
-    fn on_receiving(&self, _: LinkId) {
+    fn on_space(&self, link: LinkId) {
+        self.links_with_space.lock().push(link);
+    }
+
+    fn on_receiving(&self, _: LinkId, _: usize) {
         *self.receiving.lock() += 1;
     }
 

@@ -231,6 +231,7 @@ impl BoundServer {
                 role: Mutex::new((replica.role(), clock.now())),
                 active: Mutex::new(member::initial_ensemble(&config)),
                 was_removed: false.into(),
+                slowest_learner_zxid: None.into(),
                 has_secret: trust.is_some(),
                 peers: Mutex::default(),
                 kinds: Mutex::default(),

@@ -184,6 +184,8 @@ pub struct EnsembleView {
     pub active: Mutex<Arc<Ensemble>>,
     /// Whether a reconfiguration has removed this server since it started.
     pub(crate) was_removed: AtomicBool,
+    /// See [`roo_zab::Zab::slowest_learner_zxid`].
+    pub(crate) slowest_learner_zxid: Mutex<Option<roo_proto::ids::Zxid>>,
     pub peers: Mutex<PeerTable>,
     /// Whether each peer ran RooKeeper or Apache ZooKeeper when this server last connected to it.
     pub(crate) kinds: Mutex<BTreeMap<ServerId, PeerKind>>,

@@ -21,6 +21,8 @@ pub struct Exemptions {
     pub upto: Option<Zxid>,
     /// Keep logs that haven't been backed up yet.
     pub unsaved: Option<UnsavedLogs>,
+    /// Keep the logs with the records after this zxid, which another server is still receiving.
+    pub unsent_after: Option<Zxid>,
 }
 
 /// Old logs that no snapshot needs, but that the backup hasn't saved yet.
@@ -61,7 +63,13 @@ pub fn purge(
         None => (logs.len(), logs.len()),
     };
     let first_unsaved = logs.get(saved).map(|log| log.zxid);
-    let old_logs = logs.partition_point(|log| log.zxid < kept.log);
+    let mut old_logs = logs.partition_point(|log| log.zxid < kept.log);
+    if let Some(after) = exemptions.unsent_after {
+        old_logs = old_logs.min(
+            logs.partition_point(|log| log.zxid <= after)
+                .saturating_sub(1),
+        );
+    }
     // `logs` is sorted oldest first, so the exempt logs are a prefix of it.
     let exempt_logs = logs.partition_point(|log| Some(log.zxid) <= exemptions.upto);
     logs.truncate(end_of_detectable_gap(
@@ -247,6 +255,12 @@ mod tests {
         };
         purge(&disk, &dir, 3, exemptions).unwrap();
         assert_eq!(left(), (expected.clone(), expected));
+        let exemptions = Exemptions {
+            unsent_after: Some(Zxid(5)),
+            ..Exemptions::default()
+        };
+        purge(&disk, &dir, 3, exemptions).unwrap();
+        assert_eq!(left(), (vec![7, 8, 9], vec![4, 7, 8, 9]));
         purge(&disk, &dir, 3, Exemptions::default()).unwrap();
         assert_eq!(left(), (vec![7, 8, 9], vec![7, 8, 9]));
     }

@@ -199,6 +199,7 @@ pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
             recovery_status: RecoveryStatus::Intact,
             kind: PeerKind::RooKeeper,
             priority: 1,
+            is_resuming: false,
             configured: None,
         };
         links.send(link, PeerMessage::Zab(message));

@@ -7,9 +7,11 @@ use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::op_code;
 use roo_replica::LocalSessions;
 use roo_replica::event::ConnId;
+use roo_replica::lease::Lease;
+use roo_zab::effect::Role;
 
 use crate::full_server::Greeting;
-use crate::oracle::SentRequest;
+use crate::oracle::{SentRequest, TxnEffect};
 use crate::process::Subject;
 use crate::sessions::ServerLife;
 use crate::world::World;
@@ -147,6 +149,35 @@ impl World {
         }
     }
 
+    /// Notes the time if a leader applies the end of a session.
+    pub(crate) fn note_session_end(&mut self, server: usize, effect: &TxnEffect) {
+        let is_leading = matches!(self.servers[server].role, Role::Leading { .. });
+        if is_leading && effect.op == op_code::CLOSE_SESSION && effect.code == ErrorCode::OK {
+            let times = self
+                .servers
+                .iter()
+                .map(|it| it.clock.time(self.now))
+                .collect();
+            self.session_ends.entry(effect.session).or_insert(times);
+        }
+    }
+
+    /// Checks that a client isn't served under a lease that was requested after its session ended.
+    /// Apache's leaders grant no leases.
+    pub(crate) fn check_served(&mut self, server: usize, session: SessionId, lease: Lease) {
+        let has_lease = lease != Lease::UNLIMITED && self.options.apache_links == 0;
+        if let Some(end) = self.session_ends.get(&session).map(|it| it[server])
+            && has_lease
+            && lease.since > end
+        {
+            let what = format!(
+                "server {} serves session {session}, which ended at {end:?}, under {lease:?}",
+                server + 1
+            );
+            self.break_rule("leases", what);
+        }
+    }
+
     /// Checks that no server knows the local sessions of another one.
     pub(crate) fn check_local_sessions(&mut self) {
         if self.options.local_sessions == LocalSessions::Upgrading {
@@ -231,12 +262,23 @@ mod tests {
     }
 
     #[test]
+    fn fires_when_a_lease_is_newer_than_the_end_of_its_session() {
+        use roo_proto::ids::Time;
+        for since in [Time(5), Time(6)] {
+            let mut world = world(false);
+            world.session_ends.insert(S, vec![Time(5)]);
+            world.check_served(0, S, Lease { since, max_ms: 100 });
+            assert_eq!(world.violation.is_some(), since > Time(5));
+        }
+    }
+
+    #[test]
     fn fires_when_a_write_is_refused_without_a_reason() {
         let answer = |code| world(false).write_answered(0, &asked(op_code::CREATE), AT, code);
         assert!(answer(ErrorCode::NOT_READ_ONLY).is_err());
         assert!(answer(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION).is_ok());
         let mut world = world(false);
-        let mut created = crate::oracle::TxnEffect::new(
+        let mut created = TxnEffect::new(
             &roo_proto::txn::TxnHeader::default(),
             op_code::CREATE_SESSION,
             ErrorCode::OK,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roo_proto::ids::{Time, WallTime};
+use roo_proto::op_code;
 use roo_proto::request::{self, RequestHeader};
 use roo_replica::event::{ConnId, Event, OrderedRequest};
 use roo_replica::read_index::ReadIndexState;
@@ -81,6 +82,10 @@ impl FullServer {
             return Disposition::Served;
         };
         let session = known.session;
+        if !known.is_closing {
+            acts.push(Action::Served(session, self.replica.lease()));
+        }
+        known.is_closing |= op == op_code::CLOSE_SESSION;
         let router = Router {
             is_member: self.replica.zab().is_some(),
             needs_read_index: self.needs_read_index,

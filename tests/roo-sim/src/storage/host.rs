@@ -29,6 +29,8 @@ pub struct SimHost {
     pub durable_log: DurableLog,
     /// Whether the process has applied no transaction.
     pub is_state_untouched: bool,
+    /// This server's learners still need the records after this zxid.
+    pub unsent_after: Option<Zxid>,
     /// The snapshot that was just installed, until the process takes it over.
     pub installed: Option<LoadedHistory>,
 }
@@ -53,6 +55,7 @@ impl Host for SimHost {
         let cluster_id = self.cluster_id.as_ref();
         let exemptions = Exemptions {
             upto: cluster_id.and_then(|it| it.purge_exempt_upto(PURGE.is_configured, self.now)),
+            unsent_after: self.unsent_after,
             ..Exemptions::default()
         };
         // The server only logs a failed purge.

@@ -67,6 +67,8 @@ impl World {
         }
         let process = &mut self.servers[server];
         process.storage.host.is_state_untouched = process.applied.is_empty();
+        process.storage.host.unsent_after =
+            process.zab().and_then(roo_zab::Zab::slowest_learner_zxid);
         let syncs_before = self.servers[server].storage.host.disk.sequential_syncs();
         // The disk finishes even if the process is paused; the process learns of it later.
         let done = match self.servers[server].storage.finish(lane) {
@@ -96,6 +98,9 @@ impl World {
                             },
                         );
                     }
+                }
+                JobResult::LogOpened(link) => {
+                    self.read_log(server, self.servers[server].life, link)
                 }
                 JobResult::Activated(version) => self.servers[server].safe_version = version,
                 JobResult::Published(entries) => self.check_published(server, &entries),

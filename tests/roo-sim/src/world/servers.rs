@@ -172,6 +172,7 @@ impl World {
             Action::Zab(effect) => self.execute(server, effect),
             Action::Peer(link, message) => self.queue_message(server, link, message),
             Action::Applied(zxid, effect) => {
+                self.note_session_end(server, &effect);
                 let log = &self.servers[server].log;
                 let at = log.partition_point(|entry| entry.zxid < zxid);
                 match log.get(at).copied().filter(|entry| entry.zxid == zxid) {
@@ -201,6 +202,7 @@ impl World {
                 let us = self.rng.below(300);
                 self.after(us, SimEvent::ReadIndexConfirmed { server, life, nth });
             }
+            Action::Served(session, lease) => self.check_served(server, session, lease),
             Action::Reached(branch) => self.counts.reach(branch),
             Action::CloseClient(conn) => self.send_down(conn, None),
             Action::Greeted(conn, greeting) => self.on_greeted(server, conn, greeting),
@@ -257,6 +259,7 @@ impl World {
                     self.redial(server, peer);
                 }
             }
+            Effect::Link(LinkEffect::AwaitSpace { link }) => self.await_space(server, link),
             Effect::Link(LinkEffect::Open { link, to }) => self.dial(server, link, to),
             Effect::Link(LinkEffect::Close { link, why }) => {
                 if why == roo_zab::effect::CloseReason::LostCommits && !self.has_two_histories {
@@ -426,6 +429,8 @@ impl World {
                 entry,
             });
             self.tell_oracle();
+        } else if self.is_synchronising(server) {
+            self.counts.reach("delivery during synchronisation");
         }
     }
 

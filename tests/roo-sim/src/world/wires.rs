@@ -5,20 +5,17 @@ use std::sync::Arc;
 use roo_proto::ids::ServerId;
 use roo_replica::backlog::contains_record;
 use roo_replica::event::Event as ReplicaEvent;
-use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader};
+use roo_replica::peer_message::{PeerMessage, SnapshotPart};
 use roo_zab::message::LinkId;
 use roo_zab::{Event, Message, RecoveryStatus};
 
 use crate::apache_link::{self, ApacheLink};
 use crate::injected_bugs::BugLocation;
-use crate::network::{End, Packet};
+use crate::network::{End, Packet, StreamId};
 use crate::process::IncomingSnapshot;
 use crate::storage::{self, Job};
 
 use super::{SimEvent, World};
-
-/// How many permits the receiver of a link has.
-const RECEIVE_BUDGET: usize = 16;
 
 impl World {
     /// Lets a server notice that the path to another one is open or closed.
@@ -115,7 +112,9 @@ impl World {
             id: link,
         };
         let apache = self.apache_link(server);
-        let number = self.network.dial(end, target, apache);
+        let is_slow = self.rng.chance(self.options.slow_links);
+        let bandwidth = is_slow.then(|| self.options.bandwidth() * self.rng.pick(&[1, 2, 4]));
+        let number = self.network.dial(end, target, apache, bandwidth);
         let us = self.delay();
         self.after(us, SimEvent::Dialled { link: number });
     }
@@ -217,97 +216,14 @@ impl World {
     /// receives everything before it.
     fn end_link(&mut self, number: usize, side: usize) {
         self.push(number, 1 - side, Packet::Closed);
-        if let Some(link) = self.network.links.get_mut(&number) {
-            link.lossy[1 - side] = true;
+        if let Some(stream) = self.network.stream(StreamId::both(number, 1 - side)[0]) {
+            stream.is_lossy = true;
         }
         self.after(0, SimEvent::LinkLost { link: number, side });
     }
 
-    /// Sends a packet to one end of a link.
-    pub(super) fn push(&mut self, number: usize, side: usize, packet: Packet) {
-        let mut ready = self.now + self.delay();
-        if let (Packet::Data(message), Some(link)) = (&packet, self.network.links.get(&number)) {
-            let mut at = self.now.max(link.last[side]);
-            let transfer_us = self.network.transfer_us;
-            if matches!(
-                message,
-                PeerMessage::Zab(Message::Proposal(_))
-                    | PeerMessage::ToLeader(ToLeader::Request(_))
-            ) {
-                ready = ready.max(at + transfer_us);
-            }
-            // In the other seeds, a late message is preceded by silence.
-            let has_parts = transfer_us > 0 || self.options.seed.is_multiple_of(2);
-            let step_us = self.options.heartbeat_ms().max(1) * 1000 / 2;
-            while has_parts && at + step_us < ready {
-                at += step_us;
-                self.push_at(at, number, side, Packet::Part);
-            }
-        }
-        self.push_at(ready, number, side, packet);
-    }
-
-    fn push_at(&mut self, ready: u64, number: usize, side: usize, packet: Packet) {
-        let Some(link) = self.network.links.get_mut(&number) else {
-            return;
-        };
-        let is_lost = link.lossy[side] && !matches!(packet, Packet::Closed);
-        if link.deaf[side] || is_lost {
-            return;
-        }
-        let at = ready.max(link.last[side]);
-        link.last[side] = at;
-        link.queues[side].push_back((at, packet));
-        let us = at - self.now;
-        self.after(us, SimEvent::Packet { link: number, side });
-    }
-
-    pub(super) fn on_packet(&mut self, number: usize, side: usize) {
-        let Some(link) = self.network.links.get(&number) else {
-            return;
-        };
-        let Some(end) = link.ends[side] else {
-            return;
-        };
-        let other = link.ends[1 - side].map_or(link.target, |end| end.server);
-        // `resume_links` schedules these packets again when the path is open and the process
-        // resumes.
-        if self.network.is_blocked(other, end.server) || self.servers[end.server].paused {
-            return;
-        }
-        let process = &mut self.servers[end.server];
-        if process.budget.0 == end.id && Arc::strong_count(&process.budget.1) > RECEIVE_BUDGET {
-            process.is_throttled = true;
-            return;
-        }
-        let Some(link) = self.network.links.get_mut(&number) else {
-            return;
-        };
-        match link.queues[side].front() {
-            Some((at, _)) if *at <= self.now => {}
-            _ => return,
-        }
-        let Some((_, packet)) = link.queues[side].pop_front() else {
-            return;
-        };
-        if self.servers[end.server].life != end.life {
-            return;
-        }
-        let (server, link) = (end.server, end.id);
-        match packet {
-            Packet::Opened => {
-                self.handshake(server, other);
-                self.give(server, Event::LinkOpened { link });
-            }
-            Packet::Part => self.give(server, Event::Receiving { link }),
-            Packet::Closed => self.lose_link(number, side),
-            Packet::Data(message) => self.receive_message(server, link, message),
-            Packet::Apache(bytes) => self.receive_bytes(number, side, &bytes),
-        }
-    }
-
     /// Delivers the messages that are complete with these bytes.
-    fn receive_bytes(&mut self, number: usize, side: usize, bytes: &[u8]) {
+    pub(super) fn receive_bytes(&mut self, number: usize, side: usize, bytes: &[u8]) {
         let Some(link) = self.network.links.get_mut(&number) else {
             return;
         };
@@ -337,7 +253,7 @@ impl World {
         }
     }
 
-    fn receive_message(&mut self, server: usize, link: LinkId, message: PeerMessage) {
+    pub(super) fn receive_message(&mut self, server: usize, link: LinkId, message: PeerMessage) {
         match message {
             PeerMessage::Zab(message) => {
                 if let Message::Snap { zxid } = message {
@@ -410,23 +326,6 @@ impl World {
             process.is_throttled = false;
             self.counts.reach("back-pressure");
             self.resume_links();
-        }
-    }
-
-    /// Delivers the packets that a partition, a pause or back-pressure has held back.
-    pub fn resume_links(&mut self) {
-        let numbers: Vec<usize> = self.network.links.keys().copied().collect();
-        for number in numbers {
-            for side in 0..2 {
-                let Some(link) = self.network.links.get(&number) else {
-                    continue;
-                };
-                let waiting = link.queues[side].len();
-                let last = link.last[side].max(self.now);
-                for _ in 0..waiting {
-                    self.after(last - self.now, SimEvent::Packet { link: number, side });
-                }
-            }
         }
     }
 
@@ -522,31 +421,5 @@ impl World {
         self.push(number, 1 - side, Packet::Closed);
         self.network.forget(server, id);
         self.fail_snapshot(server, id);
-    }
-
-    /// One end has died: some of its last packets are lost, then the peer learns of it.
-    pub(super) fn break_link(&mut self, number: usize, side: usize) {
-        self.lose_tail(number, 1 - side);
-        self.push(number, 1 - side, Packet::Closed);
-        if let Some(end) = self.network.links.get(&number).and_then(|l| l.ends[side]) {
-            self.network.forget(end.server, end.id);
-        }
-    }
-
-    /// Resets a link: each end receives a part of the packets in flight, then learns of the reset.
-    pub fn reset_link(&mut self, number: usize) {
-        for side in 0..2 {
-            self.lose_tail(number, side);
-            let us = self.delay();
-            self.after(us, SimEvent::LinkLost { link: number, side });
-        }
-    }
-
-    pub(super) fn lose_tail(&mut self, number: usize, side: usize) {
-        if let Some(link) = self.network.links.get_mut(&number) {
-            let kept = self.rng.index(link.queues[side].len() + 1);
-            link.queues[side].truncate(kept);
-            link.lossy[side] = true;
-        }
     }
 }

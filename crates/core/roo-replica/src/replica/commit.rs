@@ -14,6 +14,7 @@ use roo_proto::op_code;
 use roo_proto::reply::{self, WriteResult};
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
 use roo_state::state::{AppliedTxn, Outcome, State};
+use roo_zab::message::LinkId;
 use roo_zab::{Proposal, Zab};
 
 use super::Replica;
@@ -22,7 +23,7 @@ use super::roles::{Ready, RoleState};
 use crate::effect::{CloseReason, Deliveries, Effect, Role};
 use crate::event::ConnId;
 use crate::keeper_reply::{KeeperReply, Part, put_multi};
-use crate::peer_message::{PeerMessage, ToLearner};
+use crate::peer_message::ToLearner;
 use crate::requests::REQUEST_BYTES;
 use crate::server::{InFlight, Origin, PendingRequest};
 use crate::sessions::TrackedSession;
@@ -236,9 +237,7 @@ impl Replica {
                 execute_queued_read(state, &ordered, max_field_bytes, deliveries);
             }
             Some(InFlight::LearnerSync { link, peer, .. }) => {
-                self.release_request_bytes(peer, REQUEST_BYTES);
-                let answer = PeerMessage::ToLearner(ToLearner::SyncDone);
-                self.server.send(link, answer);
+                self.answer_learner(state.last_zxid(), (link, peer), ToLearner::SyncDone);
             }
             Some(InFlight::StatusReply {
                 conn,
@@ -442,7 +441,9 @@ impl Replica {
             learner.revalidating.on_changed(session, header.zxid);
         }
         if matches!(outcome, Outcome::SessionClosed) {
-            return self.server.sessions.remove(session);
+            let ended = self.server.sessions.remove(session)?;
+            self.server.announce_session_end(session, &ended);
+            return Some(ended);
         }
         // Detect that the session has moved to another server. A leader has already handled that
         // when it proposed the move.
@@ -491,6 +492,9 @@ impl Replica {
                 if let Outcome::SessionCreated { timeout_ms } = applied.outcome {
                     handshake.timeout_ms = timeout_ms;
                 }
+                if let RoleState::Learning(learner) = &mut self.role_state {
+                    learner.touch_handshake(handshake);
+                }
                 let response = self.server.handshake_response(handshake, valid);
                 deliveries.connected(handshake.conn, &response);
                 Some(handshake.conn)
@@ -504,7 +508,6 @@ impl Replica {
                 peer,
                 notified_upto,
             } => {
-                self.release_request_bytes(peer, REQUEST_BYTES);
                 let (session, after) = (SessionId(header.client_id), header.zxid);
                 let answer = ToLearner::Revalidated {
                     session,
@@ -512,10 +515,17 @@ impl Replica {
                     after,
                     notified_upto,
                 };
-                self.server.send(link, PeerMessage::ToLearner(answer));
+                self.answer_learner(after, (link, peer), answer);
                 None
             }
             Origin::Elsewhere | Origin::Upgrade => None,
+        }
+    }
+
+    fn answer_learner(&mut self, after: Zxid, to: (LinkId, ServerId), answer: ToLearner) {
+        if let RoleState::Leading(leader) = &mut self.role_state {
+            leader.queue_answer(after, to, answer);
+            self.execute_zab_and_answer();
         }
     }
 

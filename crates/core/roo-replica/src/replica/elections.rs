@@ -41,8 +41,8 @@ impl Replica {
     /// wait for the next leader.
     pub(crate) fn suspend_requests(&mut self, deliveries: &mut dyn Deliveries) {
         if let RoleState::Learning(learner) = &self.role_state {
-            for conn in learner.revalidating.connections() {
-                deliveries.close(conn, CloseReason::NotServing);
+            for handshake in learner.revalidating.handshakes() {
+                deliveries.close(handshake.conn, CloseReason::NotServing);
             }
         }
         let server = &mut self.server;

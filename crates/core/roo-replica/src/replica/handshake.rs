@@ -13,7 +13,7 @@ use crate::event::{ConnId, Connect};
 use crate::leader::Leader;
 use crate::learner::Learner;
 use crate::peer_message::ToLeader;
-use crate::server::{Handshake, Origin};
+use crate::server::{Handshake, InFlight, Origin};
 use crate::sessions::Owner;
 
 impl Replica {
@@ -35,7 +35,19 @@ impl Replica {
         }
         // Serving this client would show it older data than it has already seen.
         if connect.last_zxid_seen > state.last_zxid() {
-            server.close(conn, CloseReason::ClientAhead);
+            // A follower can commit a write just before its leader does.
+            let is_pending = server
+                .zab
+                .as_deref()
+                .is_some_and(|zab| connect.last_zxid_seen <= zab.read_index());
+            server.close(
+                conn,
+                if is_pending {
+                    CloseReason::NotServing
+                } else {
+                    CloseReason::ClientAhead
+                },
+            );
             return;
         }
         let timeout_ms = connect
@@ -49,6 +61,7 @@ impl Replica {
             conn,
             timeout_ms,
             read_only: connect.read_only.map(|_| is_read_only),
+            arrived: server.now,
         };
         if self.lacks_leader() && connect.read_only != Some(true) {
             self.server.close(conn, CloseReason::ReadOnly);
@@ -185,6 +198,25 @@ impl Replica {
     /// Ends the sessions that have timed out.
     pub(crate) fn expire_sessions(&mut self, state: &State) {
         let server = &mut self.server;
+        if server
+            .sessions
+            .next_deadline()
+            .is_some_and(|at| at <= server.now)
+        {
+            // A client can't send anything while its handshake waits for a slow quorum.
+            for entry in &server.in_flight {
+                if let InFlight::Txn {
+                    header,
+                    origin: Origin::Handshake(_) | Origin::Revalidation { .. },
+                    ..
+                } = entry
+                {
+                    server
+                        .sessions
+                        .touch(server.now, SessionId(header.client_id));
+                }
+            }
+        }
         let expired = server.sessions.expire(server.now, |session| {
             let RoleState::Leading(leader) = &self.role_state else {
                 return None;

@@ -105,6 +105,19 @@ impl Replica {
         }
     }
 
+    /// Like [`Self::execute_zab`], and then sends the answers that have waited for those effects.
+    pub(crate) fn execute_zab_and_answer(&mut self) {
+        loop {
+            self.execute_zab();
+            if let RoleState::Leading(leader) = &mut self.role_state {
+                leader.send_answers(&mut self.server);
+            }
+            if self.server.zab_effects.is_empty() {
+                return;
+            }
+        }
+    }
+
     fn on_zab_effect(&mut self, effect: roo_zab::Effect) {
         match effect {
             roo_zab::Effect::Append { batch } => {
@@ -134,7 +147,7 @@ impl Replica {
             roo_zab::Effect::LeadershipConfirmed { count } => {
                 for _ in 0..count {
                     if let RoleState::Leading(leader) = &mut self.role_state {
-                        leader.on_confirmed(&mut self.server);
+                        leader.on_confirmed();
                     }
                 }
             }
@@ -240,6 +253,7 @@ impl Replica {
         if let effect::Role::Leading { epoch } | effect::Role::Learning { epoch, .. } = role {
             let is_same_epoch = core::mem::replace(&mut self.epoch, epoch) == epoch;
             self.resume_requests(is_same_epoch, state);
+            self.execute_zab_and_answer();
         }
     }
 

@@ -227,6 +227,7 @@ fn beside_an_apache_server_nobody_is_repaired() {
         configured: None,
         kind: PeerKind::Apache,
         priority: 1,
+        is_resuming: false,
     });
     leader.receive(Message::AckEpoch {
         current_epoch: Some(0),

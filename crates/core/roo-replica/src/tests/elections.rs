@@ -176,33 +176,19 @@ fn a_new_leader_does_not_shorten_a_lease() {
 }
 
 #[test]
-fn a_follower_waits_longer_for_a_leader_whose_answers_were_late() {
-    let ping = |learner: &mut Server| {
-        learner.receive(Message::Ping {
-            round: 1,
-            zxid: Zxid::new(1, 0),
-            witnessed: WitnessedZxids::new(),
-            timeout_ms: Some(1000),
-        });
-    };
-    let is_following = |it: &Server| {
-        it.replica
-            .server
-            .zab
-            .as_ref()
-            .unwrap()
-            .leader_link()
-            .is_some()
-    };
-    for (delay_ms, timeout_ms) in [(500, 1000), (6000, LEASE_MS)] {
+fn a_renewal_that_overtakes_the_end_of_a_session_closes_its_connection() {
+    for is_closing in [false, true] {
         let mut learner = interrupted(&[]);
         learner.rejoins(1, PeerKind::RooKeeper, &[]);
+        if is_closing {
+            learner.request(1, op_code::CLOSE_SESSION, Vec::new());
+        }
+        learner.hear_leader(ToLearner::SessionEnded { session: SESSION });
+        assert_eq!(learner.clients.closed, []);
         learner.hear_leader(ToLearner::Renewed { at: learner.now });
-        learner.run(delay_ms, ping);
-        learner.run(timeout_ms - 501, |_| {});
-        assert!(is_following(&learner), "{delay_ms}");
-        learner.run(1001, |_| {});
-        assert!(!is_following(&learner), "{delay_ms}");
+        // A client that closes its session waits for the reply.
+        let expected = (!is_closing).then_some((CONN, CloseReason::SessionExpired));
+        assert_eq!(learner.clients.closed, expected.as_slice());
     }
 }
 
@@ -217,13 +203,11 @@ fn a_late_renewal_does_not_revive_a_lease() {
 }
 
 #[test]
-fn a_follower_reports_its_clients_even_if_no_ping_arrives() {
-    let mut learner = interrupted(&[]);
+fn a_follower_reports_a_client_that_waits_in_its_handshake() {
+    let mut learner = Server::started(config(), ServerId(1), None);
     learner.rejoins(1, PeerKind::RooKeeper, &[]);
-    learner.sent.clear();
-    let (session, at) = (SESSION, learner.now);
-    learner.handle(Event::Touched { session, at });
-    learner.run(1000, |_| {});
+    learner.handle(connecting(CONN, SESSION));
+    learner.run(1000, |learner| learner.ping(1));
     let sessions = vec![(SESSION, 8000)];
     assert!(
         learner
@@ -248,4 +232,52 @@ fn a_sync_at_a_leader_waits_for_a_quorum() {
     assert_eq!(leader.clients.reads, []);
     leader.receive(Message::Pong { round: u64::MAX });
     assert_eq!(leader.clients.reads, [1]);
+}
+
+#[test]
+fn a_delayed_handshake_fails_if_its_session_has_ended_or_the_lease_has_lapsed() {
+    for (has_ended, delay_ms, connects) in [
+        (false, 1000, true),
+        (true, 1000, false),
+        (false, LEASE_MS, false),
+    ] {
+        let mut learner = Server::started(config(), ServerId(1), None);
+        learner.rejoins(1, PeerKind::RooKeeper, &[]);
+        learner.handle(connecting(CONN, SESSION));
+        learner.run(delay_ms, |learner| learner.ping(1));
+        if has_ended {
+            learner.hear_leader(ToLearner::SessionEnded { session: SESSION });
+        }
+        learner.hear_leader(ToLearner::Renewed { at: learner.now });
+        learner.hear_leader(ToLearner::Revalidated {
+            session: SESSION,
+            valid: true,
+            after: Zxid::ZERO,
+            notified_upto: None,
+        });
+        assert_eq!(learner.clients.connected == [SESSION], connects);
+    }
+}
+
+#[test]
+fn a_client_that_dies_in_its_handshake_does_not_keep_its_session_for_the_whole_backlog() {
+    let mut learner = Server::started(config(), ServerId(1), None);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
+    learner.handle(connecting(CONN, SESSION));
+    let renew = |learner: &mut Server| {
+        learner.ping(1);
+        learner.hear_leader(ToLearner::Renewed { at: learner.now });
+    };
+    learner.run(4500, renew);
+    learner.sent.clear();
+    learner.run(4000, renew);
+    let is_report = |it| matches!(it, &PeerMessage::ToLeader(ToLeader::Touched { .. }));
+    assert!(!learner.sent.iter().any(is_report));
+    learner.hear_leader(ToLearner::Revalidated {
+        session: SESSION,
+        valid: true,
+        after: Zxid::ZERO,
+        notified_upto: None,
+    });
+    assert_eq!(learner.clients.closed, [(CONN, CloseReason::NotServing)]);
 }

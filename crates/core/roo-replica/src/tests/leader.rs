@@ -38,6 +38,7 @@ fn comes_on(leader: &mut Server, link: LinkId, observer: bool) -> LinkId {
         recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::RooKeeper,
         priority: 1,
+        is_resuming: false,
         configured: None,
     });
     leader.receive(Message::AckEpoch {

@@ -50,7 +50,9 @@ fn renews_blindly(leader: &mut Server) {
 fn a_session_lasts_for_its_timeout_after_its_server_has_stopped_reporting() {
     let mut leader = with_remote_client();
     leader.run(3000, renews);
-    leader.run(7999, |leader| leader.ack(1));
+    leader.run(7999, |leader| {
+        leader.receive(Message::Pong { round: u64::MAX })
+    });
     assert!(lives(&leader, SESSION));
     leader.run(1, |leader| leader.ack(1));
     assert!(!lives(&leader, SESSION));
@@ -83,4 +85,31 @@ fn a_lease_serves_for_a_third_and_keeps_connections_for_two_thirds() {
     assert!(!lease.covers(6000, Time(1999), Time(4000)));
     let closes = [0, 3500, 9000].map(|resumed| lease.closes_at(6000, Time(resumed)).0);
     assert_eq!(closes, [4000, 4500, 5000]);
+}
+
+#[test]
+fn a_leader_reports_the_end_of_a_session_and_repeats_that_if_it_seems_active() {
+    let mut leader = with_remote_client();
+    let ended = PeerMessage::ToLearner(ToLearner::SessionEnded { session: SESSION });
+    leader.run(9000, renews);
+    leader.ack(2);
+    assert!(core::mem::take(&mut leader.sent).contains(&ended));
+    leader.hear_learner(ToLeader::Touched {
+        sessions: vec![(SESSION, 8000)],
+    });
+    assert_eq!(leader.sent, [ended]);
+}
+
+#[test]
+fn a_session_does_not_expire_while_its_handshake_waits_for_a_slow_quorum() {
+    let mut leader = with_remote_client();
+    (1..=4).for_each(|cxid| leader.hear_request(cxid, op_code::DELETE, delete()));
+    leader.handle(connecting(CONN, SESSION));
+    for counter in 1..=4 {
+        leader.ack(counter);
+        leader.run(3000, |leader| {
+            leader.receive(Message::Pong { round: u64::MAX })
+        });
+    }
+    assert!(lives(&leader, SESSION));
 }

@@ -11,9 +11,11 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::WitnessedZxids;
 
+use super::progress::CommitPoint;
 use super::{Leader, LeaderStage, LearnerLink};
 use crate::batch::Batch;
-use crate::effect::{CloseReason, Effect, LinkEffect, Role, TransferReason};
+use crate::effect::{CloseReason, Effect, LinkEffect, Role};
+use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
@@ -47,6 +49,7 @@ impl Leader {
             );
             self.drop_learners_with_old_ensemble(server, effects);
         }
+        let previous = server.log.last();
         server.append(batch.clone(), effects);
         for (link, learner) in &mut self.learners {
             if learner.observer || !learner.receives_broadcasts() {
@@ -55,10 +58,7 @@ impl Leader {
             if learner.is_synced() && learner.oldest_unacked.is_none() {
                 learner.oldest_unacked = Some((batch.first(), server.now));
             }
-            effects.push(Effect::Send {
-                link: *link,
-                message: Message::Proposal(batch.clone()),
-            });
+            learner.send_batch(*link, previous, &batch, server, effects);
         }
     }
 
@@ -138,6 +138,32 @@ impl Leader {
         self.leave_if_exhausted(server)
     }
 
+    /// Sends DURABLE to the followers whose acknowledgement alone would commit more. They then needn't
+    /// wait for the COMMIT, which saves their clients two trips.
+    pub(super) fn announce_durable(&mut self, server: &Server, effects: &mut Vec<Effect>) {
+        let (log, membership) = (&server.log, &server.membership);
+        let has_one_ensemble = membership.proposed.is_none() && self.previous_ensemble.is_none();
+        if self.stage != LeaderStage::Broadcasting || !has_one_ensemble || !server.announces_durable
+        {
+            return;
+        }
+        for (&link, learner) in &mut self.learners {
+            let zxid = log.durable.min(learner.progress.sent);
+            if zxid > log.committed.max(learner.progress.announced)
+                && zxid.counter() > 0
+                && learner.is_synced_follower()
+                && learner.kind() == PeerKind::RooKeeper
+                && (membership.has_quorum(|id| id == server.me() || id == learner.peer)
+                    || server.injected_bugs.has(Bug::DurableWithoutQuorum))
+            {
+                learner.progress.announced = zxid;
+                self.announced = self.announced.max(zxid);
+                let message = Message::Durable { zxid };
+                effects.push(Effect::Send { link, message });
+            }
+        }
+    }
+
     // Compat: C-223 unlike with Apache ZooKeeper, clients stay connected during this election.
     /// Ends this role if the epoch has no zxids left, so that an election begins a new one.
     fn leave_if_exhausted(&self, server: &Server) -> NextRole {
@@ -188,29 +214,18 @@ impl Leader {
 
     /// Commits everything up to `proposal`.
     fn commit(&mut self, proposal: &Proposal, server: &mut Server, effects: &mut Vec<Effect>) {
-        let successor = proposal
-            .ensemble
-            .as_ref()
-            .map(|ensemble| self.designated_leader(ensemble, proposal.zxid, server));
+        let (zxid, ensemble) = (proposal.zxid, proposal.ensemble.as_ref());
+        let leader = ensemble.map_or(server.me(), |it| self.designated_leader(it, zxid, server));
         for (&link, learner) in self
             .learners
-            .iter()
+            .iter_mut()
             .filter(|(_, it)| it.receives_broadcasts())
         {
-            let message = |it| Effect::Send {
-                link,
-                message: commit_message(learner, it, successor),
-            };
-            // Observers need each transaction, and Apache's followers a commit for each.
-            if learner.observer || learner.kind() == PeerKind::Apache {
-                let uncommitted = server.log.window.after(server.log.committed);
-                effects.extend(
-                    uncommitted
-                        .take_while(|it| it.zxid < proposal.zxid)
-                        .map(message),
-                );
+            if learner.observer {
+                learner.send_records(link, CommitPoint { zxid, leader }, server, effects);
+            } else {
+                learner.send_commits(link, proposal, leader, server, effects);
             }
-            effects.push(message(proposal));
         }
         server.log.commit(proposal.zxid);
         if self
@@ -231,10 +246,8 @@ impl Leader {
             }
             server.membership.activate(&ensemble, effects);
         }
-        if let Some(successor) = successor
-            && successor != server.me()
-        {
-            self.stage = LeaderStage::Retiring { successor };
+        if leader != server.me() {
+            self.stage = LeaderStage::Retiring { successor: leader };
             self.deadline = server.in_ticks(1);
             server.announce_role(Role::Looking, effects);
         }
@@ -282,15 +295,22 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) {
         self.ping_round += 1;
+        let is_congested = self.is_congested(server);
         for (link, learner) in &self.learners {
-            if learner.receives_broadcasts() {
+            if learner.gets_pings() {
+                let zxid = match learner.kind() {
+                    PeerKind::RooKeeper => server.log.commit_mark,
+                    PeerKind::Apache => server.log.last().max(Zxid::new(self.epoch, 0)),
+                };
                 effects.push(Effect::Send {
                     link: *link,
                     message: Message::Ping {
                         round: self.ping_round,
-                        zxid: server.log.last().max(Zxid::new(self.epoch, 0)),
+                        zxid,
                         witnessed: witnessed.clone(),
-                        timeout_ms: learner.timeout_ms(server),
+                        timeout_ms: learner
+                            .timeout_ms(server)
+                            .filter(|_| !is_congested && !learner.detector.is_congested),
                     },
                 });
             }
@@ -375,26 +395,5 @@ impl Leader {
         if self.confirmation.queued > 0 {
             self.start_confirmation_round(server, effects);
         }
-    }
-}
-
-fn commit_message(
-    learner: &LearnerLink,
-    proposal: &Proposal,
-    successor: Option<ServerId>,
-) -> Message {
-    let zxid = proposal.zxid;
-    match (learner.observer, successor) {
-        (false, None) => Message::Commit { zxid },
-        (false, Some(leader)) => Message::CommitAndActivate {
-            zxid,
-            leader,
-            reason: TransferReason::Reconfiguration,
-        },
-        (true, None) => Message::Inform(proposal.clone()),
-        (true, Some(leader)) => Message::InformAndActivate {
-            proposal: proposal.clone(),
-            leader,
-        },
     }
 }

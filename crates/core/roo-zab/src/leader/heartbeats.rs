@@ -1,8 +1,5 @@
 //! Heartbeats: the leader pings its learners, measures their round-trip times, and steps down if no
 //! quorum answers.
-//!
-//! Silence is counted in this server's own heartbeats, not by the clock. So a server that is slow
-//! itself, and may not have read what has arrived, doesn't mistake its peers for failed.
 
 use alloc::vec::Vec;
 
@@ -14,16 +11,21 @@ use crate::Zab;
 use crate::effect::{CloseReason, Effect};
 use crate::message::LinkId;
 use crate::server::{NextRole, Server};
+use crate::silence::Silence;
 
 /// With each sample, the estimate of the round-trip time falls by at most `1 / RTT_DECAY` of its
 /// value.
 const RTT_DECAY: u64 = 16;
 
+/// The slowest link for which a leader waits: 64 kbit/s.
+const MIN_BYTES_PER_MS: u64 = 8;
+
 /// The failure detector of one link.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FailureDetector {
-    /// The leader's heartbeats since the learner's last bytes.
-    pub(super) missed_heartbeats: u64,
+    silence: Silence,
+    /// Set when the learner's own data holds up a pong, until one comes within the heartbeat timeout.
+    pub(super) is_congested: bool,
     /// The round of pings that is being timed, and when it began.
     probe: Option<(u64, Time)>,
     /// When the last probe that the learner has answered was sent.
@@ -33,12 +35,21 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
+    fn is_pong_overdue(&self, server: &Server) -> bool {
+        let margin_ms = server.config.heartbeat_ms / 2;
+        self.probe
+            .zip(self.rtt_ms)
+            .is_some_and(|((_, sent), rtt_ms)| server.now.millis_since(sent) > rtt_ms + margin_ms)
+    }
+
     pub(super) fn on_pong(&mut self, round: u64, server: &Server) {
+        self.silence.on_peer_heartbeat();
         if let Some((_, sent)) = self.probe.take_if(|(probed, _)| *probed <= round) {
             self.answered_probe_at = Some(sent);
             let previous_ms = self.rtt_ms.unwrap_or(0);
-            // One long pause says little about the link.
             let sample = server.now.millis_since(sent);
+            self.is_congested &= sample > server.config.heartbeat_timeout_ms;
+            // One long pause says little about the link.
             let sample = sample.min(server.config.timeout_for_delay_ms(previous_ms));
             self.rtt_ms = Some(sample.max(previous_ms - previous_ms.div_ceil(RTT_DECAY)));
         }
@@ -61,8 +72,19 @@ impl LearnerLink {
         self.is_responsive_within(0, server)
     }
 
+    /// Whether a very slow link would still be carrying the proposals that precede the unanswered pings.
+    fn may_be_receiving(&self, server: &Server) -> bool {
+        let silent_ms = self.detector.silence.ms(&server.config);
+        let mut bytes = 0;
+        silent_ms < server.config.sync_timeout_ms() / 2
+            && server.log.window.after(self.acked).any(|record| {
+                bytes += record.txn.len() as u64;
+                bytes / MIN_BYTES_PER_MS > silent_ms
+            })
+    }
+
     fn is_responsive_within(&self, grace_ms: u64, server: &Server) -> bool {
-        let silent_ms = server.config.heartbeats_ms(self.detector.missed_heartbeats);
+        let silent_ms = self.detector.silence.ms(&server.config);
         let silent_ms = silent_ms.saturating_sub(grace_ms);
         self.is_synced() && self.timeout_ms(server).is_none_or(|ms| silent_ms < ms)
     }
@@ -91,10 +113,40 @@ impl Zab {
 }
 
 impl Leader {
-    /// Notes that a learner is sending. Its answers to pings may be queued after a large request.
-    pub(crate) fn on_receiving(&mut self, link: LinkId, server: &Server) {
+    /// Handles [`crate::Event::Receiving`].
+    pub(crate) fn on_receiving(
+        &mut self,
+        link: LinkId,
+        bytes: usize,
+        server: &Server,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(learner) = self.learners.get_mut(&link) else {
+            return;
+        };
+        learner.last_activity_at = server.now;
+        learner.detector.silence.on_data(bytes);
+        if learner.kind() == PeerKind::RooKeeper
+            && learner.detector.is_pong_overdue(server)
+            && !core::mem::replace(&mut learner.detector.is_congested, true)
+        {
+            self.ping_now(server, effects);
+        }
+    }
+
+    /// Whether a follower's writes fill a queue on the way to this server. TCP's acknowledgements of the
+    /// pings wait there too, so TCP is about to hold back the pings, perhaps those for all learners.
+    pub(super) fn is_congested(&self, server: &Server) -> bool {
+        self.learners
+            .values()
+            .any(|it| it.detector.is_congested && !it.observer && it.is_responsive(server))
+    }
+
+    /// Handles [`crate::Event::KeepAlive`].
+    pub(crate) fn on_keep_alive(&mut self, link: LinkId, server: &Server) {
         if let Some(learner) = self.learners.get_mut(&link) {
-            (learner.last_activity_at, learner.detector.missed_heartbeats) = (server.now, 0);
+            learner.last_activity_at = server.now;
+            learner.detector.silence.on_peer_heartbeat();
         }
     }
 
@@ -106,10 +158,12 @@ impl Leader {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         self.ping_at = server.in_ms(server.config.heartbeat_ms);
-        let probe = (self.ping_round + 1, server.now);
         for learner in self.learners.values_mut().filter(|it| it.is_synced()) {
-            learner.detector.missed_heartbeats += 1;
-            learner.detector.probe.get_or_insert(probe);
+            learner.detector.silence.on_own_heartbeat();
+            learner
+                .detector
+                .probe
+                .get_or_insert((self.ping_round + 1, server.now));
         }
         let is_established = self.stage == LeaderStage::Broadcasting;
         // A proposed voter that still observes answers pings, but can't help to commit anything.
@@ -119,7 +173,8 @@ impl Leader {
                 .election_ms()
                 .max(server.sync_time.election_ms(&server.config));
             it.is_synced_follower()
-                && it.is_responsive_within(server.config.grace_ms(election_ms), server)
+                && (it.is_responsive_within(server.config.grace_ms(election_ms), server)
+                    || it.may_be_receiving(server))
         };
         if is_established && !self.has_quorum(server, can_commit) {
             server.connectivity.on_lost_quorum();
@@ -175,8 +230,8 @@ impl Leader {
                 | LearnerStep::Promised { .. }
                 | LearnerStep::Fetching
                 | LearnerStep::AwaitAdmission { .. }
-                | LearnerStep::ReadingLog(_)
-                | LearnerStep::AwaitSpace { .. }
+                | LearnerStep::SearchingLog { .. }
+                | LearnerStep::SendingRecords { .. }
                 | LearnerStep::AwaitNewLeaderAck => joining_timeout_ms,
             };
             let is_late =

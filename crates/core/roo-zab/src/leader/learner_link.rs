@@ -7,6 +7,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::heartbeats::FailureDetector;
+use super::progress::Progress;
 use super::{Leader, LeaderStage};
 use crate::history::LearnerHistory;
 use crate::message::{PeerKind, RecoveryStatus};
@@ -34,28 +35,18 @@ pub(super) enum LearnerStep {
     /// The learner may have lost data, and is only synchronised after the other voters have
     /// answered the pings of `round`; see `admission.rs`.
     AwaitAdmission { round: u64 },
-    /// The records that the learner lacks are being read from the log on disk.
-    ReadingLog(LogProgress),
+    /// The log is being searched for the last record that both servers have. `common` is the latest
+    /// one so far.
+    SearchingLog { common: Option<Zxid> },
     /// A snapshot is being sent.
     SendingSnapshot,
-    /// Waiting for room in the link for the records after `sent`, which are too many to send at
-    /// once.
-    AwaitSpace { sent: Zxid },
+    /// The committed records that the learner lacks are being sent. `goal` was the last proposal
+    /// when the current pass began.
+    SendingRecords { goal: Zxid, is_last_pass: bool },
     /// Waiting for the ACK of NEWLEADER.
     AwaitNewLeaderAck,
     /// The learner is synchronised. It stays in this step until its link closes.
     Synced,
-}
-
-/// The progress of reading the log for a learner.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LogProgress {
-    /// The zxid of the last record read that isn't newer than the learner's last zxid.
-    pub(super) common_zxid: Option<Zxid>,
-    /// Whether DIFF, TRUNC or SNAP has been sent.
-    pub(super) has_sent_sync_header: bool,
-    /// The learner already has the records up to this one.
-    pub(super) learner_last: Zxid,
 }
 
 /// The leader's view of one connected learner.
@@ -83,9 +74,9 @@ pub(super) struct LearnerLink {
     pub(super) accepted_epoch: u32,
     /// The learner's history when it connected.
     pub(super) history: LearnerHistory,
-    /// The learner still needs the records after this zxid, so the leader tries to keep them in
-    /// memory. Set exactly in the steps `ReadingLog`, `SendingSnapshot` and `AwaitSpace`.
-    pub(super) pinned_after: Option<Zxid>,
+    /// See [`crate::Message::FollowerInfo::is_resuming`].
+    pub(super) is_resuming: bool,
+    pub(super) progress: Progress,
     /// The last zxid that the learner's ACK of NEWLEADER covers.
     pub(super) synced_to: Zxid,
     /// The learner has the leader's history on disk up to this zxid. It's zero until the learner is
@@ -126,7 +117,8 @@ impl LearnerLink {
                 kind: PeerKind::Apache,
                 has_reconnected: false,
             },
-            pinned_after: None,
+            is_resuming: false,
+            progress: Progress::default(),
             synced_to: Zxid::ZERO,
             acked: Zxid::ZERO,
             acked_at: now,
@@ -157,12 +149,17 @@ impl LearnerLink {
         matches!(
             self.step,
             LearnerStep::SendingSnapshot
-                | LearnerStep::ReadingLog(_)
-                | LearnerStep::AwaitSpace { .. }
+                | LearnerStep::SearchingLog { .. }
+                | LearnerStep::SendingRecords { .. }
         )
     }
 
-    /// Whether the learner receives new proposals, commits and pings.
+    /// Whether the learner is pinged. Apache's protocol has no place for pings before NEWLEADER.
+    pub(super) fn gets_pings(&self) -> bool {
+        self.receives_broadcasts() || (self.is_catching_up() && self.kind() == PeerKind::RooKeeper)
+    }
+
+    /// Whether the learner has been sent NEWLEADER, and so receives new proposals and commits.
     pub(super) const fn receives_broadcasts(&self) -> bool {
         matches!(
             self.step,
@@ -184,10 +181,9 @@ impl LearnerLink {
             "epoch {} was sent before it was durable",
             leader.epoch
         );
-        assert_eq!(
-            self.pinned_after.is_some(),
-            self.is_catching_up(),
-            "pinned records in {step:?}"
+        assert!(
+            self.progress.announced <= self.progress.sent,
+            "announced an unsent record"
         );
         if matches!(step, LearnerStep::Fetching) {
             assert_eq!(

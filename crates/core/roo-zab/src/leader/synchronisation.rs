@@ -10,16 +10,36 @@ use alloc::vec::Vec;
 
 use roo_proto::ids::Zxid;
 
-use super::{Leader, LeaderStage, LearnerStep, LogProgress};
-use crate::effect::{CloseReason, Effect, HistoryJob, HistoryPurpose};
+use super::progress::CommitPoint;
+use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
+use crate::effect::{CloseReason, Effect, HistoryPurpose};
 use crate::event::History;
 use crate::history::{self, Plan};
 use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal, RecoveryStatus};
 use crate::server::{NextRole, Server};
 
-/// The overhead of a record's PROPOSAL and COMMIT in a link's queue, in bytes.
-const RECORD_OVERHEAD_BYTES: usize = 128;
+impl LearnerLink {
+    /// Whether the learner can serve in `epoch` before it catches up to `end`. It has the epoch's
+    /// initial history, the active ensemble, and everything that it has ever acknowledged.
+    fn may_resume(&self, epoch: u32, end: Zxid, server: &Server) -> bool {
+        let last = self.history.last;
+        self.is_resuming
+            && self.recovery_status == RecoveryStatus::Intact
+            && last > Zxid::new(epoch, 0)
+            && (Zxid(server.membership.active.version)..end).contains(&last)
+            && !server.config.force_snapshot_sync
+    }
+
+    /// Begins to send the records after `after`, which follow DIFF, TRUNC or a snapshot.
+    fn begin_records(&mut self, after: Zxid, server: &Server) {
+        self.progress.sent = after;
+        self.step = LearnerStep::SendingRecords {
+            goal: server.log.last(),
+            is_last_pass: false,
+        };
+    }
+}
 
 impl Leader {
     /// Starts to synchronise the learners. This server's history is durable, and is the epoch's
@@ -61,85 +81,64 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(learner) = self.learners.get(&link) else {
+        let end = self.sync_end(server);
+        let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
         if learner.kind() == PeerKind::RooKeeper {
             server.log.send_lineage(link, effects);
         }
-        let plan = history::plan(
-            &server.log.window,
-            self.sync_end(server),
-            server.log.delivered,
-            learner.history,
-            server.config.force_snapshot_sync,
-        );
-        if plan != Plan::ReadLog {
-            return self.execute_plan(plan, link, server, effects);
+        if learner.may_resume(self.epoch, end, server) {
+            let upto = learner.history.last;
+            learner.begin_records(upto, server);
+            let message = Message::Diff { upto };
+            effects.push(Effect::Send { link, message });
+            return self.finish_sync(link, server, effects);
         }
-        let learner_last = learner.history.last;
-        self.read_log(link, learner_last, HistoryPurpose::Begin, server, effects);
+        let (log, force_snapshot) = (&server.log, server.config.force_snapshot_sync);
+        let plan = history::plan(
+            &log.window,
+            end,
+            log.delivered,
+            learner.history,
+            force_snapshot,
+        );
+        self.execute_plan(plan, link, server, effects);
+        self.replicate(link, server, effects);
     }
 
-    /// Requests the records after `learner_last` that are no longer in memory from the log on disk.
-    fn read_log(
+    /// Takes the first step of a synchronisation plan.
+    fn execute_plan(
         &mut self,
+        plan: Plan,
         link: LinkId,
-        learner_last: Zxid,
-        purpose: HistoryPurpose,
         server: &Server,
         effects: &mut Vec<Effect>,
     ) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
-        let (window, has_sent_sync_header) =
-            (&server.log.window, purpose == HistoryPurpose::Continue);
-        let from = if has_sent_sync_header {
-            window.log_read_start(learner_last)
-        } else {
-            learner_last
-        };
-        let upto = window.base();
-        learner.pinned_after = Some(upto);
-        learner.step = LearnerStep::ReadingLog(LogProgress {
-            common_zxid: None,
-            has_sent_sync_header,
-            learner_last,
-        });
-        effects.push(Effect::ReadHistory(HistoryJob {
-            link,
-            from,
-            upto,
-            purpose,
-        }));
-    }
-
-    /// Executes a synchronisation plan, up to and including NEWLEADER unless a snapshot must be
-    /// sent first.
-    fn execute_plan(
-        &mut self,
-        plan: Plan,
-        link: LinkId,
-        server: &mut Server,
-        effects: &mut Vec<Effect>,
-    ) {
         match plan {
             Plan::Diff { after } => {
+                learner.begin_records(after, server);
                 self.send_diff(link, after, server, effects);
-                self.send_records(link, after, server, effects);
             }
             Plan::Trunc { to } => {
+                learner.begin_records(to, server);
                 let message = Message::Trunc { to };
                 effects.push(Effect::Send { link, message });
-                self.send_records(link, to, server, effects);
             }
-            Plan::ReadLog | Plan::Snapshot => {
-                if let Some(learner) = self.learners.get_mut(&link) {
-                    learner.pinned_after = Some(server.log.delivered);
-                    learner.step = LearnerStep::SendingSnapshot;
-                    effects.push(Effect::SendSnapshot { link });
-                }
+            Plan::ReadLog => {
+                let last = learner.history.last;
+                (learner.step, learner.progress.sent) =
+                    (LearnerStep::SearchingLog { common: None }, last);
+                learner.read_log(link, last, HistoryPurpose::Begin, server, effects);
+            }
+            Plan::Snapshot => {
+                learner.step = LearnerStep::SendingSnapshot;
+                learner.progress.sent = server.log.delivered;
+                learner.progress.reading_upto = None;
+                effects.push(Effect::SendSnapshot { link });
             }
         }
     }
@@ -162,85 +161,57 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
+        let commit = CommitPoint::new(self.sync_end(server), server);
+        if let Some(plan) = self.plan_from_log(link, &history, server) {
+            self.execute_plan(plan, link, server, effects);
+        }
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        learner.last_activity_at = server.now;
-        if let LearnerStep::AwaitSpace { sent } = learner.step {
-            self.send_records(link, sent, server, effects);
-            return NextRole::Stay;
-        }
-        let LearnerStep::ReadingLog(progress) = learner.step else {
+        let Some(upto) = learner.progress.reading_upto else {
             return NextRole::Stay;
         };
-        match history {
-            History::Unavailable if progress.has_sent_sync_header => {
-                // Some of the records have already been sent, so the learner must reconnect and
-                // start again.
-                return self.drop_learner(link, CloseReason::LogUnavailable, server, effects);
+        let History::Records { records, end } = history else {
+            // It's too late for a snapshot on this link.
+            return self.drop_learner(link, CloseReason::LogUnavailable, server, effects);
+        };
+        if learner.is_catching_up() {
+            learner.last_activity_at = server.now;
+        }
+        for record in &records {
+            if record.zxid > learner.progress.sent {
+                learner.send_record(link, record, commit, server, effects);
             }
-            History::Unavailable => self.execute_plan(Plan::Snapshot, link, server, effects),
-            History::Records { records, end } => {
-                self.on_records(link, progress, records, end, server, effects);
-            }
+        }
+        if end {
+            learner.progress.reading_upto = None;
+            learner.progress.sent = learner.progress.sent.max(upto);
+            self.replicate(link, server, effects);
         }
         NextRole::Stay
     }
 
-    /// Sends a batch of records from the log to a learner, preceded by DIFF or TRUNC once the point
-    /// where the histories diverge is known. `is_last_batch` is true if no more batches follow.
-    fn on_records(
-        &mut self,
-        link: LinkId,
-        mut progress: LogProgress,
-        records: Vec<Proposal>,
-        is_last_batch: bool,
-        server: &mut Server,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(learner) = self.learners.get(&link) else {
-            return;
+    /// Continues a search of the log, if there is one. Returns the plan once the log has shown where
+    /// the two histories diverge.
+    fn plan_from_log(&mut self, link: LinkId, history: &History, server: &Server) -> Option<Plan> {
+        let sync_end = self.sync_end(server);
+        let learner = self.learners.get_mut(&link)?;
+        let LearnerStep::SearchingLog { common } = &mut learner.step else {
+            return None;
         };
-        let (history, last) = (learner.history, progress.learner_last);
-        let base = learner.pinned_after.unwrap_or(server.log.window.base());
-        let zxids = || records.iter().map(|record| record.zxid);
-        progress.common_zxid = zxids().rfind(|zxid| *zxid <= last).or(progress.common_zxid);
-        if !progress.has_sent_sync_header {
-            if !is_last_batch && zxids().all(|zxid| zxid <= last) {
-                return self.save_log_progress(link, progress);
-            }
-            let end = self.sync_end(server);
-            // Without a record at or before the learner's last one, the log may not reach back far
-            // enough, and a DIFF could leave a gap in the learner's history.
-            let plan = progress.common_zxid.map_or(Plan::Snapshot, |common| {
-                history::from_common_point(history, common, end)
-            });
-            match plan {
-                Plan::Diff { after } => self.send_diff(link, after, server, effects),
-                Plan::Trunc { to } => effects.push(Effect::Send {
-                    link,
-                    message: Message::Trunc { to },
-                }),
-                Plan::ReadLog | Plan::Snapshot => {
-                    return self.execute_plan(Plan::Snapshot, link, server, effects);
-                }
-            }
-            progress.has_sent_sync_header = true;
-        }
-        for record in records.into_iter().filter(|record| record.zxid > last) {
-            send_committed(link, record, effects);
-        }
-        if is_last_batch {
-            self.send_records(link, base, server, effects);
-        } else {
-            self.save_log_progress(link, progress);
-        }
-    }
-
-    fn save_log_progress(&mut self, link: LinkId, progress: LogProgress) {
-        if let Some(learner) = self.learners.get_mut(&link) {
-            learner.step = LearnerStep::ReadingLog(progress);
-        }
+        let History::Records { records, end } = history else {
+            return Some(Plan::Snapshot);
+        };
+        let is_known = |it: &Proposal| it.zxid <= learner.history.last;
+        *common = records
+            .iter()
+            .rfind(|it| is_known(it))
+            .map(|it| it.zxid)
+            .or(*common);
+        // Without a record at or before the learner's last one, the log may not reach back far
+        // enough, and a DIFF could leave a gap in the learner's history.
+        let plan = |common| history::from_common_point(learner.history, common, sync_end);
+        (*end || !records.iter().all(is_known)).then(|| common.map_or(Plan::Snapshot, plan))
     }
 
     /// The snapshot is in the link's queue: send the records that it doesn't contain.
@@ -257,73 +228,86 @@ impl Leader {
         if !matches!(learner.step, LearnerStep::SendingSnapshot) {
             return;
         }
-        let pinned_after = learner.pinned_after.unwrap_or(zxid);
+        let delivered = learner.progress.sent;
         assert!(
-            zxid >= pinned_after,
-            "the snapshot {zxid} lies before {pinned_after}"
+            zxid >= delivered,
+            "the snapshot {zxid} lies before {delivered}"
         );
         learner.last_activity_at = server.now;
+        learner.begin_records(zxid, server);
         let connected_at = learner.stable_since;
         self.on_sync_progress(connected_at, server);
-        self.send_records(link, zxid, server, effects);
+        if server.injected_bugs.has(Bug::Zk3104) {
+            self.finish_sync(link, server, effects);
+        }
+        self.replicate(link, server, effects);
     }
 
-    /// Sends the records after `after`. If there are many, it sends one batch, and continues when
-    /// the link has room. A learner may load a snapshot for minutes while clients write, and
-    /// sending everything at once would overflow the link's queue.
-    fn send_records(
+    /// Sends more committed records, and NEWLEADER after the last one.
+    ///
+    /// If clients write faster than the link can carry, there is no last one. So a RooKeeper learner
+    /// gets NEWLEADER after two passes: the records that it lacked, and those written in the meantime.
+    pub(super) fn continue_sync(
         &mut self,
         link: LinkId,
-        after: Zxid,
-        server: &mut Server,
+        server: &Server,
         effects: &mut Vec<Effect>,
     ) {
-        let (window, end) = (&server.log.window, self.sync_end(server));
-        if after < window.base() && window.log_read_start(after) <= window.base() {
-            return self.read_log(link, after, HistoryPurpose::Continue, server, effects);
-        }
-        let committed = || window.after(after).take_while(|record| record.zxid <= end);
-        let mut bytes = 0;
-        let Some(count) = committed().position(|record| {
-            let is_full = bytes > server.config.sync_batch_bytes();
-            bytes += record.txn.len() + RECORD_OVERHEAD_BYTES;
-            is_full
-        }) else {
-            return self.finish_sync(link, after, server, effects);
+        let commit = CommitPoint::new(self.sync_end(server), server);
+        let Some(learner) = self
+            .learners
+            .get_mut(&link)
+            .filter(|it| it.progress.reading_upto.is_none())
+        else {
+            return;
         };
+        if learner.kind() == PeerKind::RooKeeper
+            && let LearnerStep::SendingRecords { goal, is_last_pass } = &mut learner.step
+            && learner.progress.sent >= *goal
+        {
+            if *is_last_pass {
+                return self.finish_sync(link, server, effects);
+            }
+            (*goal, *is_last_pass) = (server.log.last(), true);
+        }
+        learner.send_records(link, commit, server, effects);
+        if !server
+            .log
+            .window
+            .has_records_between(learner.progress.sent, commit.zxid)
+        {
+            self.finish_sync(link, server, effects);
+        }
+    }
+
+    /// Sends NEWLEADER. A follower that has all committed records first gets the others, because it
+    /// may have acknowledged them before it lost its data.
+    fn finish_sync(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
+        let (window, commit) = (
+            &server.log.window,
+            CommitPoint::new(self.sync_end(server), server),
+        );
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
-        let mut sent = after;
-        for record in committed().take(count) {
-            sent = record.zxid;
-            send_committed(link, record.clone(), effects);
+        let sent = learner.progress.sent;
+        let is_behind = window.has_records_between(sent, commit.zxid);
+        if !is_behind && !learner.observer {
+            window
+                .after(sent)
+                .for_each(|it| learner.send_record(link, it, commit, server, effects));
         }
-        learner.pinned_after = Some(sent);
-        learner.step = LearnerStep::AwaitSpace { sent };
-        let (from, upto, purpose) = (sent, sent, HistoryPurpose::AwaitSpace);
-        effects.push(Effect::ReadHistory(HistoryJob {
-            link,
-            from,
-            upto,
-            purpose,
-        }));
-        self.trim(server);
-    }
-
-    /// Sends the records after `after`, then NEWLEADER. From here on, the learner also receives new
-    /// proposals.
-    fn finish_sync(
-        &mut self,
-        link: LinkId,
-        after: Zxid,
-        server: &mut Server,
-        effects: &mut Vec<Effect>,
-    ) {
-        let end = self.sync_end(server);
-        let Some(learner) = self.learners.get_mut(&link) else {
-            return;
+        learner.progress.is_paused = is_behind;
+        // A RooKeeper learner also syncs the uncommitted records before it acknowledges NEWLEADER. That
+        // only counts if it knows the active ensemble by then.
+        let acks_all = learner.kind() == PeerKind::RooKeeper
+            && learner.announced_version == Some(server.membership.active.version);
+        learner.synced_to = match (is_behind, acks_all) {
+            (true, _) => sent,
+            (false, true) => learner.progress.sent.max(commit.zxid),
+            (false, false) => commit.zxid,
         };
+        learner.step = LearnerStep::AwaitNewLeaderAck;
         // Compat: C-72 Apache's leader always announces the last proposed ensemble.
         // A reconfiguration that is proposed during the epoch isn't committed yet, but the learner
         // would activate an ensemble in NEWLEADER. It receives the new ensemble with its proposal.
@@ -332,37 +316,11 @@ impl Leader {
         } else {
             &server.membership.active
         };
-        let new_leader = Effect::Send {
-            link,
-            message: Message::NewLeader {
-                epoch: self.epoch,
-                ensemble: Arc::clone(ensemble),
-            },
+        let message = Message::NewLeader {
+            epoch: self.epoch,
+            ensemble: Arc::clone(ensemble),
         };
-        // NEWLEADER must follow the records, or the learner would adopt the epoch without its
-        // history.
-        let sends_new_leader_first = server.injected_bugs.has(Bug::Zk3104)
-            && matches!(learner.step, LearnerStep::SendingSnapshot);
-        if sends_new_leader_first {
-            effects.push(new_leader.clone());
-        }
-        for proposal in server.log.window.after(after) {
-            if proposal.zxid <= end {
-                send_committed(link, proposal.clone(), effects);
-            } else if !learner.observer {
-                effects.push(Effect::Send {
-                    link,
-                    message: Message::Proposal(proposal.clone().into()),
-                });
-            }
-        }
-        if !sends_new_leader_first {
-            effects.push(new_leader);
-        }
-        learner.pinned_after = None;
-        learner.synced_to = end;
-        learner.step = LearnerStep::AwaitNewLeaderAck;
-        self.trim(server);
+        effects.push(Effect::Send { link, message });
     }
 
     /// Handles a learner's first ACK: it has adopted the history and the epoch.
@@ -380,7 +338,7 @@ impl Leader {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::Synced;
             (learner.recovery_status, learner.stable_since) = (RecoveryStatus::Intact, server.now);
-            learner.acked = learner.synced_to;
+            (learner.acked, learner.progress.is_paused) = (learner.synced_to, false);
             let last = server.log.last();
             let has_unacked = !learner.observer && last > learner.acked;
             learner.oldest_unacked = has_unacked.then_some((last, server.now));
@@ -388,11 +346,14 @@ impl Leader {
         match self.stage {
             LeaderStage::AwaitSyncQuorum => self.try_establish_epoch(server, effects),
             LeaderStage::Broadcasting => {
+                // The commits come first, because the learner may have served these records before.
+                let next = self.advance(server, effects);
                 effects.push(Effect::Send {
                     link,
                     message: Message::UpToDate,
                 });
-                self.advance(server, effects)
+                self.replicate(link, server, effects);
+                next
             }
             LeaderStage::AwaitEpochQuorum
             | LeaderStage::AwaitAcceptedEpoch
@@ -439,12 +400,5 @@ impl Leader {
             // committed that, so it steps down.
             NextRole::Look
         }
-    }
-}
-
-fn send_committed(link: LinkId, proposal: Proposal, effects: &mut Vec<Effect>) {
-    let zxid = proposal.zxid;
-    for message in [Message::Proposal(proposal.into()), Message::Commit { zxid }] {
-        effects.push(Effect::Send { link, message });
     }
 }

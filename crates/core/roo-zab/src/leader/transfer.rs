@@ -41,7 +41,7 @@ impl LearnerLink {
     /// Whether the learner waits for records from the leader's disk. Under another leader, it could
     /// complete a quorum.
     const fn awaits_log(&self) -> bool {
-        matches!(self.step, LearnerStep::ReadingLog(_))
+        self.progress.reading_upto.is_some()
     }
 
     /// How long an election would take if all disks were like this learner's, in ms.
@@ -115,6 +115,7 @@ impl Leader {
             it.peer == transfer.to
                 && it.last_pong_round >= transfer.round
                 && it.acked >= transfer.zxid
+                && it.progress.sent >= server.log.last()
         };
         if transfer.deadline < server.now || !self.successors(server).any(is_ready) {
             return;

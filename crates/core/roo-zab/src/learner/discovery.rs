@@ -21,6 +21,7 @@ impl Learner {
         self.retry_at = None;
         // The leader may have been emptied or synchronised since the last link.
         (self.leader_lineage, self.has_unrelated_history) = (None, false);
+        self.leader_commit_mark = Zxid::ZERO;
         self.last_activity_at = server.now;
         effects.push(Effect::Link(LinkEffect::Open {
             link: self.link,
@@ -66,6 +67,8 @@ impl Learner {
                 configured: server.membership.configured.clone(),
                 kind: PeerKind::RooKeeper,
                 priority: server.config.priority,
+                is_resuming: server.now < server.resumes_until
+                    && server.followed_epoch == Some(server.log.last().epoch()),
             },
         });
     }

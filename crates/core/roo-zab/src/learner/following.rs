@@ -7,6 +7,7 @@ use roo_proto::ids::{ServerId, Zxid};
 
 use super::Learner;
 use crate::effect::{CloseReason, Effect};
+use crate::injected_bugs::Bug;
 use crate::message::Message;
 use crate::server::{NextRole, Server};
 
@@ -39,26 +40,15 @@ impl Learner {
                 self.on_proposal(proposal.into(), server, effects)
                     .then(|| self.on_commit(zxid, leader, server, effects))
             }
-            Message::Ping {
-                round,
-                witnessed,
-                timeout_ms,
-                ..
-            } => {
-                self.timeout_ms = timeout_ms;
-                // The pings at heartbeats list the synchronised voters, each with its last
-                // committed zxid on disk. That shows whether the leader has a quorum without this
-                // server.
-                if !witnessed.is_empty() {
-                    let is_other_synced_voter =
-                        |id| id != server.me() && witnessed.contains_key(&id);
-                    self.is_dispensable = server.membership.has_quorum(is_other_synced_voter);
-                }
-                server.record_progress(&witnessed, effects);
-                self.send_pong(round, server, effects);
-                NextRole::Stay
+            Message::Durable { zxid } if zxid > server.log.last() => {
+                self.leave(CloseReason::Gap, effects)
             }
-            Message::LeaderInfo { .. }
+            Message::Durable { zxid } => {
+                self.leader_durable = zxid;
+                self.commit_durable(server, effects)
+            }
+            Message::Ping { .. }
+            | Message::LeaderInfo { .. }
             | Message::NewLeader { .. }
             | Message::FollowerInfo { .. }
             | Message::Lineage { .. }
@@ -71,6 +61,23 @@ impl Learner {
             | Message::UpToDate
             | Message::Pong { .. } => self.leave(CloseReason::UnexpectedPacket, effects),
         }
+    }
+
+    /// Commits the records that this server and its leader both have on disk.
+    pub(super) fn commit_durable(
+        &mut self,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> NextRole {
+        let zxid = if server.injected_bugs.has(Bug::CommitBeforeOwnSync) {
+            self.leader_durable
+        } else {
+            self.leader_durable.min(self.acked)
+        };
+        if zxid <= server.log.committed {
+            return NextRole::Stay;
+        }
+        self.on_commit(zxid, self.leader, server, effects)
     }
 
     /// Delivers everything up to `zxid`. `leader` is the leader after that commit.

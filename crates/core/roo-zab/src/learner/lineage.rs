@@ -21,7 +21,7 @@ impl Learner {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        self.leader_lineage = Some(lineage);
+        (self.leader_lineage, self.leader_commit_mark) = (Some(lineage), commit_mark);
         // This server would win that election, and undo what the ensemble has committed without it.
         if self.stage == LearnerStage::AwaitLeaderInfo
             && commit_mark.counter() > 0

@@ -1,6 +1,6 @@
 //! Synchronisation: the learner adopts the leader's history. It appends proposals as they arrive,
 //! and acknowledges NEWLEADER only after first the history and then the current epoch are durable
-//! (ZOOKEEPER-4643, -4646, -4785). It delivers nothing before UPTODATE.
+//! (ZOOKEEPER-4643, -4646, -4785). It usually delivers nothing before UPTODATE.
 //!
 //! In the opposite order, a crash would leave a server with the latest epoch but without its
 //! history. That server could win the next election, and truncate committed records on the others.
@@ -17,7 +17,7 @@ use crate::effect::{CloseReason, Effect, Role};
 use crate::event::EpochKind;
 use crate::history::follows;
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, PeerKind};
+use crate::message::{LinkId, Message};
 use crate::server::{NextRole, Server};
 
 impl Learner {
@@ -31,10 +31,7 @@ impl Learner {
         if let Message::Fetch { after } = *message {
             return self.on_fetch(after, server, effects);
         }
-        if [Bug::Zk4643, Bug::Zk4785]
-            .iter()
-            .any(|bug| server.injected_bugs.has(*bug))
-        {
+        if server.injected_bugs.has(Bug::Zk4643) || server.injected_bugs.has(Bug::Zk4785) {
             server
                 .log
                 .persist_epoch(EpochKind::Current, self.epoch, effects);
@@ -60,6 +57,10 @@ impl Learner {
             }
         }
         match *message {
+            // A start or read-only mode may have applied records that still aren't committed.
+            Message::Diff { upto } if server.log.has_applied_uncommitted(upto) => {
+                self.ask_for_snapshot(CloseReason::NeedsSnapshot, server, effects);
+            }
             Message::Diff { upto } if self.is_plausible_zxid(upto) => {
                 self.sync_point = upto;
                 self.begin_syncing(server, effects);
@@ -91,6 +92,7 @@ impl Learner {
             | Message::Fetch { .. }
             | Message::Proposal(_)
             | Message::Ack { .. }
+            | Message::Durable { .. }
             | Message::Commit { .. }
             | Message::CommitAndActivate { .. }
             | Message::Inform(_)
@@ -217,7 +219,7 @@ impl Learner {
     /// Processes the packets that arrived during the truncation or the snapshot's installation.
     fn resume(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
         self.begin_syncing(server, effects);
-        self.report_sync_progress(server, effects);
+        self.last_activity_at = server.now;
         for message in core::mem::take(&mut self.deferred_packets) {
             let next = self.on_sync_packet(message, server, effects);
             if next != NextRole::Stay {
@@ -262,17 +264,9 @@ impl Learner {
             Message::UpToDate if self.stage == LearnerStage::AwaitUpToDate => {
                 self.on_up_to_date(server, effects)
             }
-            Message::Ping { .. } => {
-                // The leader may be waiting for a slower learner, and must not drop this one as
-                // silent. Round 0 is only a sign of life, and doesn't confirm the leadership.
-                if self.leader_kind == PeerKind::RooKeeper
-                    && self.stage == LearnerStage::AwaitUpToDate
-                {
-                    self.send_pong(0, server, effects);
-                }
-                NextRole::Stay
-            }
-            Message::NewLeader { .. }
+            Message::Ping { .. }
+            | Message::Durable { .. }
+            | Message::NewLeader { .. }
             | Message::UpToDate
             | Message::FollowerInfo { .. }
             | Message::LeaderInfo { .. }
@@ -333,11 +327,12 @@ impl Learner {
         NextRole::Stay
     }
 
-    /// Notes that everything up to `zxid` is committed. It's delivered at UPTODATE.
+    /// Notes that everything up to `zxid` is committed. It's delivered at UPTODATE, or earlier if
+    /// the records take too much memory.
     fn record_commit(
         &mut self,
         zxid: Zxid,
-        server: &Server,
+        server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         if zxid > self.last(server) {
@@ -347,6 +342,16 @@ impl Learner {
             return self.leave(CloseReason::UnexpectedPacket, effects);
         }
         self.pending_commit = self.pending_commit.max(zxid);
+        let log = &mut server.log;
+        // A new leader also marks its initial history as committed, before a quorum has adopted it.
+        let committed = zxid.min(self.leader_commit_mark).min(log.last());
+        if log.window.bytes() > server.config.commit_log_bytes && committed > log.committed {
+            log.commit(committed);
+            if let Some(ensemble) = log.deliver(effects) {
+                server.membership.activate(&ensemble, effects);
+            }
+            log.trim(&server.config, None);
+        }
         NextRole::Stay
     }
 

@@ -75,14 +75,8 @@ fn a_few_records_follow_the_snapshot_at_once() {
 }
 
 #[test]
-fn many_records_follow_in_parts_when_the_link_has_room() {
-    // A part has ten records, and one more arrives meanwhile.
-    assert_eq!(catch_up(100, 64 * 1_500), 11);
-}
-
-#[test]
 fn records_that_are_too_many_for_the_memory_come_from_the_log() {
-    // 800 fit. A step reads 100 from the log, but only 2 from memory.
+    // 800 fit. A step reads 100 from the log.
     let steps = catch_up(850, 64 * 200);
     assert!((9..40).contains(&steps), "{steps}");
 }

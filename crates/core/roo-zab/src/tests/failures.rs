@@ -58,7 +58,10 @@ fn a_slow_message_in_any_direction_causes_no_election_until_its_bytes_stop() {
             world.cut.extend(outwards.then_some((leader, other)));
             world.cut.extend(inwards.then_some((other, leader)));
         }
-        world.trickle(2 * world.config.sync_timeout_ms());
+        if outwards {
+            world.propose(leader, &"x".repeat(40_000));
+        }
+        world.trickle(2_500, 16);
         assert_eq!((world.leader(), world.epoch()), (Some(leader), before));
         assert_eq!(world.zab(leader).status().synced_followers, 2);
         world.advance(700);

@@ -172,6 +172,7 @@ impl Victim {
         let (epoch, zxid, leader) = (self.epoch(), self.zxid(), self.server());
         match self.rng.usize(..16) {
             0 => Message::FollowerInfo {
+                is_resuming: self.rng.bool(),
                 accepted_epoch: epoch,
                 config_version: [0, zxid.0][self.rng.usize(..2)],
                 observer: self.rng.bool(),
@@ -211,7 +212,8 @@ impl Victim {
                 ensemble: self.ensemble(),
             },
             14 => Message::UpToDate,
-            _ => match self.rng.usize(..3) {
+            _ => match self.rng.usize(..4) {
+                3 => Message::Durable { zxid },
                 0 => Message::Ping {
                     round: 1,
                     zxid,

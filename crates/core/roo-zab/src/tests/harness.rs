@@ -3,6 +3,7 @@
 
 mod disk;
 mod effects;
+mod links;
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,17 +29,26 @@ use crate::{
     Role, Zab,
 };
 use disk::{Disk, Op};
+use text::notice_text;
 pub(super) use text::short;
-use text::{message_text, notice_text};
 
 #[derive(Clone, Debug)]
 enum Packet {
     Message(Message),
     Slices(Zxid, Vec<Proposal>),
     Close,
+    /// When this is reached, the sender's queue has room again.
+    Space,
 }
 
 impl Packet {
+    const fn is_heartbeat(&self) -> bool {
+        matches!(
+            self,
+            Self::Message(Message::Ping { .. } | Message::Pong { .. })
+        )
+    }
+
     const fn is_ack(&self) -> bool {
         matches!(self, Self::Message(Message::Ack { .. }))
     }
@@ -106,6 +116,8 @@ pub(super) struct World {
     pub(super) cut: BTreeSet<(ServerId, ServerId)>,
     /// Servers whose acknowledgements are delayed.
     pub(super) held_acks: BTreeSet<ServerId>,
+    /// Servers that only receive heartbeats.
+    pub(super) held_data: BTreeSet<ServerId>,
     /// Servers whose disks are stalled.
     pub(super) held_disks: BTreeSet<ServerId>,
     sequence: u64,
@@ -242,6 +254,7 @@ pub(super) const fn follower_info(accepted_epoch: u32) -> Message {
         recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::RooKeeper,
         priority: 1,
+        is_resuming: false,
         configured: None,
     }
 }
@@ -286,6 +299,7 @@ impl World {
             redials: BTreeMap::new(),
             cut: BTreeSet::new(),
             held_acks: BTreeSet::new(),
+            held_data: BTreeSet::new(),
             held_disks: BTreeSet::new(),
             sequence: 0,
             agreed: Vec::new(),
@@ -542,7 +556,7 @@ impl World {
             }
         }
         for (at, pipe) in self.pipes.iter().enumerate() {
-            if let Some((sequence, packet)) = pipe.packets.front()
+            if let Some((sequence, packet)) = self.next_packet(pipe).map(|at| &pipe.packets[at])
                 && self.connected(pipe.from, pipe.to)
                 && !(packet.is_ack() && self.held_acks.contains(&pipe.from))
             {
@@ -614,100 +628,6 @@ impl World {
                     self.handle(to, Event::Notified { from, notification });
                 }
             }
-        }
-    }
-
-    fn connect(&mut self, at: usize) {
-        let Some((_, from, link, to)) = self.dials.remove(at) else {
-            return;
-        };
-        let target = self.nodes.get(&to);
-        let is_up = target.is_some_and(|node| node.zab.is_some());
-        if !is_up || !self.connected(from, to) || !self.connected(to, from) {
-            self.handle(from, Event::LinkClosed { link });
-            return;
-        }
-        let target = self.nodes.get_mut(&to).unwrap();
-        let accepted = LinkId(target.next_accepted);
-        target.next_accepted += 2;
-        for (from, to, link, twin) in [(from, to, accepted, link), (to, from, link, accepted)] {
-            self.pipes.push(Pipe {
-                from,
-                to,
-                link,
-                twin,
-                packets: VecDeque::new(),
-            });
-        }
-        self.handle(
-            to,
-            Event::LinkAccepted {
-                link: accepted,
-                peer: from,
-            },
-        );
-        self.handle(from, Event::LinkOpened { link });
-    }
-
-    fn receive(&mut self, at: usize) {
-        let pipe = &mut self.pipes[at];
-        let (from, to, link) = (pipe.from, pipe.to, pipe.link);
-        let Some((_, packet)) = pipe.packets.pop_front() else {
-            return;
-        };
-        match packet {
-            Packet::Message(mut message) => {
-                if let Message::FollowerInfo { kind, .. } = &mut message {
-                    *kind = self.learner_kind;
-                }
-                // The transcripts are compared with those of Apache's servers.
-                if !matches!(message, Message::Lineage { .. }) {
-                    self.log.push(message_text(from, to, &message));
-                }
-                self.handle(to, Event::Received { link, message });
-            }
-            Packet::Slices(zxid, history) => {
-                let sequence = self.next_sequence();
-                let node = self.nodes.get_mut(&to).unwrap();
-                if node.installing == Some((link, zxid)) {
-                    node.installing = None;
-                    let op = Op::Install(link, zxid, history);
-                    node.ops.push_back((sequence, op));
-                }
-            }
-            Packet::Close => {
-                self.pipes.remove(at);
-                let sequence = self.next_sequence();
-                let is_back = |pipe: &&mut Pipe| pipe.from == to && pipe.twin == link;
-                if let Some(back) = self.pipes.iter_mut().find(is_back) {
-                    back.packets.push_back((sequence, Packet::Close));
-                    back.twin = LinkId(u64::MAX);
-                }
-                self.fail_installation(to, link);
-                self.handle(to, Event::LinkClosed { link });
-            }
-        }
-    }
-
-    /// Lets time pass in which bytes arrive on the paths in `cut`, but no whole packet.
-    pub(super) fn trickle(&mut self, ms: u64) {
-        for _ in 0..ms / 50 {
-            let slow = self
-                .pipes
-                .iter()
-                .filter(|it| !self.connected(it.from, it.to));
-            let ends: Vec<_> = slow.map(|it| (it.to, it.link)).collect();
-            for (to, link) in ends {
-                self.handle(to, Event::Receiving { link });
-            }
-            self.advance(50);
-        }
-    }
-
-    /// Drops all packets from a server that haven't been received yet.
-    pub(super) fn lose_sent(&mut self, id: ServerId) {
-        for pipe in self.pipes.iter_mut().filter(|pipe| pipe.from == id) {
-            pipe.packets.clear();
         }
     }
 

@@ -33,6 +33,7 @@ impl Zab {
             committed: log.committed,
             durable: log.durable,
             delivered: log.delivered,
+            lag_ms: 0,
         };
         match &self.role_state {
             RoleState::Draining { .. } => {}
@@ -60,6 +61,7 @@ impl Zab {
             }
             RoleState::Learning(learner) => {
                 status.leader = Some(learner.leader);
+                status.lag_ms = learner.lag.ms(&self.server);
                 status.epoch = learner.epoch.max(log.current_epoch);
             }
         }

@@ -6,6 +6,7 @@ use roo_proto::recovery::Recovering;
 use super::{RoleState, Zab};
 use crate::config::Config;
 use crate::effect::Role;
+use crate::injected_bugs::Bug;
 use crate::leader::Leader;
 use crate::message::{LinkId, PeerKind, PeerState};
 
@@ -30,6 +31,19 @@ impl Zab {
         let first = self.next_zxid()?;
         let counter = first.counter().checked_add(count)?;
         (counter <= self.server.config.last_counter).then(|| Zxid::new(first.epoch(), counter))
+    }
+
+    /// No server has committed a later record in this leader's epoch, so a linearizable read needs
+    /// nothing beyond it. The leader itself may not have committed that far yet.
+    #[must_use]
+    pub fn read_index(&self) -> Zxid {
+        let leader = self
+            .leader()
+            .filter(|_| !self.server.injected_bugs.has(Bug::StaleReadIndex));
+        self.server
+            .log
+            .committed
+            .max(leader.map_or(Zxid::ZERO, |it| it.announced))
     }
 
     /// The settings.
@@ -102,8 +116,8 @@ impl Zab {
 
     /// Whether a packet from this learner is enough to confirm that this server leads, because the
     /// two form a quorum. Like a reply to a ping, the packet shows that the learner hadn't accepted
-    /// another leader's epoch when it sent the packet. This leader knows of every write that was
-    /// acknowledged until then.
+    /// another leader's epoch when it sent the packet. [`Self::read_index`] covers every write that
+    /// was acknowledged until then.
     #[must_use]
     pub fn is_confirmed_by(&self, link: LinkId) -> bool {
         self.leader()

@@ -28,7 +28,7 @@ use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
 use crate::transport::dial::{DialError, begin_login, connect, open_link};
 use crate::transport::queue::Batch;
-use crate::transport::registry::{Link, LinkEnd};
+use crate::transport::registry::{Channel, Link, LinkEnd};
 
 /// How many bytes to make room for before each read.
 const READ_BYTES: usize = 64 << 10;
@@ -236,13 +236,16 @@ async fn read<S: AsyncRead>(
         let translated = translator.lock().receive(&mut received);
         let messages = translated.map_err(|error| LinkEnd::ProtocolError(error.to_string()))?;
         if !messages.is_empty() {
-            shared.registry.receive(link, messages).await?;
+            shared
+                .registry
+                .receive(link, Channel::Data, messages)
+                .await?;
         }
         received.reserve(READ_BYTES);
         match link.unless_ended(input.read_buf(&mut received)).await? {
-            Ok(1..) => {
+            Ok(bytes @ 1..) => {
                 has_received = true;
-                reporter.on_bytes();
+                reporter.on_bytes(bytes);
             }
             Ok(0) | Err(_) if !has_received => {
                 tracing::info!(
@@ -266,7 +269,8 @@ async fn write<S: AsyncWrite>(
 ) -> LinkEnd {
     let mut bytes = Vec::new();
     loop {
-        let batch = std::future::poll_fn(|context| link.queue.poll_batch(context)).await;
+        let batch =
+            std::future::poll_fn(|context| link.queue(Channel::Data).poll_batch(context)).await;
         let mut end = None;
         match batch {
             Batch::Messages(messages) => {

@@ -25,7 +25,6 @@ use super::generated::frame::Kind;
 use super::generated::peer_server::{Peer, PeerServer};
 use super::handshake::{self, Hello};
 use super::link::OutgoingFrames;
-use super::progress::ProgressBody;
 use super::read_limit::ReadLimit;
 use super::{
     BoxStream, Frames, HTTP_FRAME_BYTES, decode, elections, encode, link, max_frame_bytes, queries,
@@ -41,7 +40,7 @@ use crate::transport::accept::Inbound;
 use crate::transport::admission::{self, Caller};
 use crate::transport::instances::{Claim, Direction};
 use crate::transport::kinds::DetectedKind;
-use crate::transport::registry::ProgressReporter;
+use crate::transport::registry::{Channel, ProgressReporter};
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
 
@@ -62,10 +61,10 @@ pub(crate) async fn serve(
     start_monitor(
         &mut stream.stream,
         shared.parameters.idle_timer(),
-        move || socket_reporter.on_bytes(),
+        move |bytes| socket_reporter.on_bytes(bytes),
     );
     let acceptor = Acceptor {
-        reporter: reporter.clone(),
+        reporter,
         shared: Arc::clone(&shared),
         caller,
         admitted: CancellationToken::new(),
@@ -92,11 +91,7 @@ pub(crate) async fn serve(
         .keep_alive_timeout(parameters.keep_alive_timeout.max(PING_TIMEOUT))
         .serve_connection(
             TokioIo::new(ReadLimit::new(stream, UNIDENTIFIED_BYTES, admitted.clone())),
-            service_fn(move |request: hyper::Request<Incoming>| {
-                let reporter = reporter.clone();
-                let request = request.map(|body| ProgressBody { body, reporter });
-                service.clone().call(request)
-            }),
+            service_fn(move |request: hyper::Request<Incoming>| service.clone().call(request)),
         );
     let mut connection = Box::pin(connection);
     let handshake = async {
@@ -446,14 +441,22 @@ impl Acceptor {
             Purpose::Follow => {
                 let link = shared.registry.register_accepted(peer, &shared.parameters);
                 self.reporter.attach(link.id);
+                shared
+                    .registry
+                    .expect_heartbeats(&link, (their_hello.instance, their_hello.link));
                 self.register_instance(their_hello, &link.gone);
-                let frames = tokio_stream::once(hello).chain(OutgoingFrames(Arc::clone(&link)));
+                let frames = tokio_stream::once(hello)
+                    .chain(OutgoingFrames(Arc::clone(&link), Channel::Data));
                 let (shared, ended) = (Arc::clone(shared), self.ended.clone());
                 self.shared.tasks.spawn(async move {
                     link::serve(&shared, &link, incoming).await;
                     ended.cancel();
                 });
                 Box::pin(frames.map(Ok))
+            }
+            Purpose::Heartbeats => {
+                let frames = link::accept_heartbeats(shared, their_hello, incoming, &self.ended);
+                Box::pin(tokio_stream::once(hello).chain(frames).map(Ok))
             }
             Purpose::Query => {
                 let responses = queries::accept(shared, peer, hello, incoming, &self.ended);

@@ -62,6 +62,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
     let purpose = match hello.purpose() {
         pb::Purpose::Election => Purpose::Election,
         pb::Purpose::Follow => Purpose::Follow,
+        pb::Purpose::Heartbeats => Purpose::Heartbeats,
         pb::Purpose::Query => Purpose::Query,
         // The purpose doesn't matter if the major version differs.
         pb::Purpose::Unspecified if hello.major != MAJOR => Purpose::Election,
@@ -79,6 +80,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         identity: hello.identity,
         from: ServerId(hello.from),
         instance: InstanceId(hello.instance),
+        link: roo_zab::message::LinkId(hello.link),
         to: ServerId(hello.to),
         purpose,
         config_version: hello.config_version,
@@ -252,6 +254,7 @@ fn packet(kind: Kind) -> Result<PeerMessage> {
             epoch: it.epoch,
             ensemble: Arc::new(required_ensemble(it.ensemble)?),
         },
+        Kind::Durable(zxid) => Message::Durable { zxid: Zxid(zxid) },
         Kind::UpToDate(_) => Message::UpToDate,
         Kind::Ping(it) => Message::Ping {
             round: it.round,
@@ -318,6 +321,7 @@ fn follower_info(it: pb::FollowerInfo) -> Result<Message> {
         },
         kind: PeerKind::RooKeeper,
         priority: it.priority,
+        is_resuming: it.is_resuming,
         configured: it.configured.map(ensemble).transpose()?.map(Arc::new),
     })
 }
@@ -361,6 +365,9 @@ fn replica_message(kind: Kind) -> Result<PeerMessage> {
         }
         Kind::Renew(at) => PeerMessage::ToLeader(ToLeader::Renew { at: Time(at) }),
         Kind::Renewed(at) => PeerMessage::ToLearner(ToLearner::Renewed { at: Time(at) }),
+        Kind::SessionEnded(id) => PeerMessage::ToLearner(ToLearner::SessionEnded {
+            session: SessionId(id),
+        }),
         Kind::ReadIndex(id) => PeerMessage::ToLeader(ToLeader::ReadIndex { id }),
         Kind::ReadIndexed(it) => PeerMessage::ToLearner(ToLearner::ReadIndexed {
             id: it.id,

@@ -30,7 +30,6 @@ use super::generated::frame::Kind;
 use super::generated::peer_client::PeerClient;
 use super::handshake::{self, Hello, MAJOR};
 use super::preface::{PrefaceCheck, PrefaceError, PrefaceErrors};
-use super::progress::ProgressBody;
 use super::{Frames, HTTP_FRAME_BYTES, decode, encode, max_frame_bytes};
 use crate::events::RefusalReason;
 use crate::limits::{FLUSH_TIMEOUT, PING_TIMEOUT, WINDOW_BYTES};
@@ -41,7 +40,6 @@ use crate::stream::{PeerStream, Purpose, start_monitor};
 use crate::tls::{self, Binding, BoxError};
 use crate::transport::dial::{DialError, begin_login, connect};
 use crate::transport::instances::{Direction, InstanceId};
-use crate::transport::registry::ProgressReporter;
 use crate::transport::{Shared, admission};
 
 /// Dials a peer and performs the handshake. Sends `frames` after our Hello, and returns the frames
@@ -86,6 +84,7 @@ async fn open(
 ) -> Result<(Frames, InstanceId), DialError> {
     let local = shared.local.lock().clone();
     let mut hello = local.hello(to, purpose);
+    hello.link = link.unwrap_or(hello.link);
     let member = local.ensemble.members.get(&to).cloned();
     let random_error = |error: io::Error| DialError::Unreachable(error.to_string());
     if let Some(policy) = &shared.secret_policy {
@@ -108,11 +107,12 @@ async fn open(
     let errors = PrefaceErrors::default();
     let open_stream = async {
         let (mut stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
-        let mut reporter = shared.registry.reporter(link);
+        let data_link = link.filter(|_| purpose == Purpose::Follow);
+        let mut reporter = shared.registry.reporter(data_link);
         let idle = shared.parameters.idle_timer();
-        start_monitor(&mut stream, idle, move || reporter.on_bytes());
+        start_monitor(&mut stream, idle, move |bytes| reporter.on_bytes(bytes));
         let stream = PrefaceCheck::new(stream, errors.clone());
-        let channel = channel(shared, stream, link, ended).await?;
+        let channel = channel(shared, stream, ended).await?;
         let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;
         let handshake = Handshake {
             hello: &hello,
@@ -127,11 +127,8 @@ async fn open(
             let lacks_secret = reply.exchange.is_none();
             let checked = check_reply(shared, to, &endpoint, reply);
             if checked.is_ok() && lacks_secret {
-                shared.tasks.spawn(end_when_secret_required(
-                    Arc::clone(shared),
-                    to,
-                    ended.clone(),
-                ));
+                let end = end_when_secret_required(Arc::clone(shared), to, ended.clone());
+                shared.tasks.spawn(end);
             }
             checked
         }
@@ -269,7 +266,6 @@ async fn open_stream(
 async fn channel(
     shared: &Arc<Shared>,
     stream: PrefaceCheck<PeerStream>,
-    link: Option<LinkId>,
     ended: &CancellationToken,
 ) -> Result<Channel, BoxError> {
     let tasks = Tasks::default();
@@ -295,7 +291,7 @@ async fn channel(
             tasks.abort();
         }
     });
-    Ok(Channel(sender, shared.registry.reporter(link)))
+    Ok(Channel(sender))
 }
 
 /// The tasks that hyper spawns for a connection. One of them owns the socket while the stream
@@ -326,10 +322,10 @@ where
 }
 
 /// Adapts one HTTP/2 connection for tonic's client, in place of tonic's own transport.
-struct Channel(http2::SendRequest<Body>, ProgressReporter);
+struct Channel(http2::SendRequest<Body>);
 
 impl Service<http::Request<Body>> for Channel {
-    type Response = http::Response<ProgressBody>;
+    type Response = http::Response<hyper::body::Incoming>;
     type Error = hyper::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
@@ -338,8 +334,7 @@ impl Service<http::Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let (response, reporter) = (self.0.send_request(request), self.1.clone());
-        Box::pin(async move { Ok(response.await?.map(|body| ProgressBody { body, reporter })) })
+        Box::pin(self.0.send_request(request))
     }
 }
 

@@ -40,6 +40,7 @@ fn hello_message(hello: &Hello) -> pb::Hello {
     let purpose = match hello.purpose {
         Purpose::Election => pb::Purpose::Election,
         Purpose::Follow => pb::Purpose::Follow,
+        Purpose::Heartbeats => pb::Purpose::Heartbeats,
         Purpose::Query => pb::Purpose::Query,
     };
     pb::Hello {
@@ -48,6 +49,7 @@ fn hello_message(hello: &Hello) -> pb::Hello {
         identity: hello.identity,
         from: hello.from.0,
         instance: hello.instance.0,
+        link: hello.link.0,
         to: hello.to.0,
         purpose: purpose.into(),
         config_version: hello.config_version,
@@ -275,6 +277,7 @@ fn to_learner(message: ToLearner) -> Kind {
             notified_upto: notified_upto.map(|it| it.0),
         }),
         ToLearner::Renewed { at } => Kind::Renewed(at.0),
+        ToLearner::SessionEnded { session } => Kind::SessionEnded(session.0),
         ToLearner::ReadIndexed { id, zxid } => {
             Kind::ReadIndexed(pb::ReadIndexed { id, zxid: zxid.0 })
         }
@@ -332,6 +335,7 @@ fn zab(message: Message) -> Kind {
             configured,
             kind: _,
             priority,
+            is_resuming,
         } => Kind::FollowerInfo(pb::FollowerInfo {
             accepted_epoch,
             config_version,
@@ -340,6 +344,7 @@ fn zab(message: Message) -> Kind {
             is_recovering: recovery_status != RecoveryStatus::Intact,
             may_have_promised: recovery_status == RecoveryStatus::MayHavePromised,
             priority,
+            is_resuming,
         }),
         Message::LeaderInfo {
             epoch,
@@ -376,6 +381,7 @@ fn zab(message: Message) -> Kind {
             epoch,
             ensemble: Some(ensemble(&it)),
         }),
+        Message::Durable { zxid } => Kind::Durable(zxid.0),
         Message::UpToDate => Kind::UpToDate(pb::Empty {}),
         Message::Ping {
             round,

@@ -106,6 +106,9 @@ pub struct Hello {
     /// A random number that the sender chooses at each start.
     #[prost(fixed64, tag = "60")]
     pub instance: u64,
+    /// With FOLLOW and HEARTBEATS: the caller's number for the link, which pairs its two connections.
+    #[prost(uint64, tag = "16")]
+    pub link: u64,
 }
 /// Identifies a transaction history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -305,7 +308,7 @@ pub struct Weight {
 /// Packets in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Packets {
-    /// At least one.
+    /// None in a keep-alive frame.
     #[prost(message, repeated, tag = "1")]
     pub packets: ::prost::alloc::vec::Vec<Packet>,
 }
@@ -314,7 +317,7 @@ pub struct Packets {
 pub struct Packet {
     #[prost(
         oneof = "packet::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35, 40, 41"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 33, 34, 35, 40, 41, 42, 43"
     )]
     pub kind: ::core::option::Option<packet::Kind>,
 }
@@ -405,6 +408,12 @@ pub mod packet {
         Lineage(super::Lineage),
         #[prost(message, tag = "41")]
         WatchesEnded(super::WatchesEnded),
+        /// The last zxid that is durable at the leader.
+        #[prost(sfixed64, tag = "42")]
+        Durable(i64),
+        /// A session that later renewals don't cover.
+        #[prost(sfixed64, tag = "43")]
+        SessionEnded(i64),
     }
 }
 /// A packet without a payload.
@@ -473,6 +482,9 @@ pub struct FollowerInfo {
     /// Its `leaderPriority`.
     #[prost(uint32, tag = "9")]
     pub priority: u32,
+    /// It served clients until it lost its link a moment ago.
+    #[prost(bool, tag = "10")]
+    pub is_resuming: bool,
 }
 /// ACKEPOCH.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -546,7 +558,7 @@ pub struct Ping {
     /// The number of this round of pings.
     #[prost(uint64, tag = "1")]
     pub round: u64,
-    /// The last zxid proposed.
+    /// The last committed zxid.
     #[prost(sfixed64, tag = "2")]
     pub zxid: i64,
     /// Only in the regular pings.
@@ -684,10 +696,12 @@ pub enum Purpose {
     Unspecified = 0,
     /// The caller's notifications.
     Election = 1,
-    /// A link from a learner to its leader.
+    /// The data connection of a link from a learner to its leader.
     Follow = 2,
     /// The caller's queries, one at a time.
     Query = 3,
+    /// The heartbeat connection of a link.
+    Heartbeats = 4,
 }
 impl Purpose {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -700,6 +714,7 @@ impl Purpose {
             Self::Election => "ELECTION",
             Self::Follow => "FOLLOW",
             Self::Query => "QUERY",
+            Self::Heartbeats => "HEARTBEATS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -709,6 +724,7 @@ impl Purpose {
             "ELECTION" => Some(Self::Election),
             "FOLLOW" => Some(Self::Follow),
             "QUERY" => Some(Self::Query),
+            "HEARTBEATS" => Some(Self::Heartbeats),
             _ => None,
         }
     }

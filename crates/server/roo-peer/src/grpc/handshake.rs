@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use roo_proto::ids::ServerId;
+use roo_zab::message::LinkId;
 
 use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
 use crate::login;
@@ -11,7 +12,7 @@ use crate::transport::LocalServer;
 use crate::transport::instances::InstanceId;
 
 /// The protocol's major version. Servers with another one are refused.
-pub(crate) const MAJOR: u32 = 3;
+pub(crate) const MAJOR: u32 = 4;
 /// The protocol's minor version, increased when new kinds of packets are added.
 pub(crate) const MINOR: u32 = 0;
 
@@ -26,6 +27,8 @@ pub(crate) struct Hello {
     pub(crate) instance: InstanceId,
     pub(crate) to: ServerId,
     pub(crate) purpose: Purpose,
+    /// The dialler's id for the link that the stream belongs to, or 0.
+    pub(crate) link: LinkId,
     pub(crate) config_version: i64,
     /// Name and version, for the other server's log.
     pub(crate) software: String,
@@ -53,6 +56,7 @@ impl LocalServer {
             instance: self.instance,
             to,
             purpose,
+            link: LinkId(0),
             config_version: self.ensemble.version,
             software: concat!("RooKeeper ", env!("CARGO_PKG_VERSION")).to_owned(),
             cluster_id: self.cluster_id,

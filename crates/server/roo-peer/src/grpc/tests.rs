@@ -310,6 +310,7 @@ fn frames_of_version_0_4_0_keep_their_meaning() {
                 assert_eq!(
                     old,
                     Hello {
+                        major: old.major,
                         minor: old.minor,
                         software: old.software.clone(),
                         ..hello.clone()

@@ -418,6 +418,7 @@ fn links_with_apache_servers_use_their_protocol() {
         recovery_status: RecoveryStatus::Intact,
         kind: PeerKind::Apache,
         priority: 1,
+        is_resuming: false,
         configured: None,
     };
     two.links.send(LinkId(2), PeerMessage::Zab(message));

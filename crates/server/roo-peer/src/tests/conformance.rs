@@ -178,25 +178,24 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         txn: vec![1, 2, 3].into(),
         ensemble: Some(Arc::clone(&ensemble)),
     };
+    let info = |config_version, observer, recovery_status, configured| Message::FollowerInfo {
+        accepted_epoch: 3,
+        config_version,
+        observer,
+        recovery_status,
+        kind: PeerKind::RooKeeper,
+        priority: 1,
+        is_resuming: false,
+        configured,
+    };
     vec![
-        Message::FollowerInfo {
-            accepted_epoch: 3,
-            config_version: -1,
-            observer: true,
-            recovery_status: RecoveryStatus::Intact,
-            kind: PeerKind::RooKeeper,
-            priority: 1,
-            configured: None,
-        },
-        Message::FollowerInfo {
-            accepted_epoch: 3,
-            config_version: 0,
-            observer: false,
-            recovery_status: RecoveryStatus::MayHavePromised,
-            kind: PeerKind::RooKeeper,
-            priority: 1,
-            configured: Some(Arc::clone(&ensemble)),
-        },
+        info(-1, true, RecoveryStatus::Intact, None),
+        info(
+            0,
+            false,
+            RecoveryStatus::MayHavePromised,
+            Some(Arc::clone(&ensemble)),
+        ),
         Message::LeaderInfo {
             epoch: 4,
             active: None,
@@ -314,13 +313,18 @@ fn both_directions_carry_every_kind_of_message(transport: &Transport) {
         after: zxid,
         notified_upto: Some(zxid),
     }));
+    all.push(PeerMessage::Zab(Message::Durable { zxid }));
+    all.push(PeerMessage::ToLearner(ToLearner::SessionEnded { session }));
     for message in &all {
         two.links.send(dialled, message.clone());
         one.links.send(accepted, message.clone());
     }
-    for message in &all {
-        assert_eq!(received(&one, accepted), *message);
-        assert_eq!(received(&two, dialled), *message);
+    // Each connection keeps its own order.
+    all.sort_by_key(PeerMessage::is_heartbeat);
+    for (server, link) in [(&one, accepted), (&two, dialled)] {
+        let mut got = Vec::from_iter(all.iter().map(|_| received(server, link)));
+        got.sort_by_key(PeerMessage::is_heartbeat);
+        assert_eq!(got, all);
     }
 }
 

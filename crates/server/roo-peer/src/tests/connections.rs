@@ -136,6 +136,7 @@ fn a_peer_that_falls_silent_is_noticed_by_probes() {
     let (one, two, between) = pair_with_proxy(wary);
     two.links.open(LinkId(2), ServerId(1));
     let link = next!(one, PeerEvent::LinkAccepted { link, .. } => link);
+    take!(two, PeerEvent::LinkOpened { .. });
     between.stall();
     closed(&one, link);
     closed(&two, LinkId(2));
@@ -153,7 +154,6 @@ fn a_link_stays_open_while_its_probes_wait_behind_data() {
     between.slow(Duration::from_millis(250));
     one.links.send(link, slice(15 << 20));
     let reports = || {
-        two.links.keep_alive();
         assert_eq!(count!(two, PeerEvent::LinkClosed { .. }), 0);
         assert_eq!(count!(one, PeerEvent::LinkClosed { .. }), 0);
         *two.inbox.receiving.lock()
@@ -311,12 +311,8 @@ fn a_keep_alive_is_a_sign_of_life_and_no_message() {
     two.links.open(LinkId(2), ServerId(1));
     next!(one, PeerEvent::LinkAccepted { link, .. } => link);
     for (from, to) in [(&one, &two), (&two, &one)] {
-        let before = *to.inbox.receiving.lock();
-        let report = || {
-            from.links.keep_alive();
-            *to.inbox.receiving.lock()
-        };
-        await_value("reports", report, |count| *count > before + 10);
+        from.links.keep_alive();
+        take!(to, PeerEvent::KeepAlive { .. });
         assert_eq!(
             count!(
                 to,
@@ -325,4 +321,24 @@ fn a_keep_alive_is_a_sign_of_life_and_no_message() {
             0
         );
     }
+}
+
+#[test]
+fn heartbeats_pass_a_full_data_connection_which_reports_when_it_has_room() {
+    let [one, two] = pair(parameters(1), parameters(2));
+    let link = LinkId(2);
+    two.links.open(link, ServerId(1));
+    take!(two, PeerEvent::LinkOpened { .. });
+    // The receiver keeps its permits, so most of this stays in the queue.
+    two.links.send_all(link, vec![slice(1 << 20); 40]);
+    two.links.await_space(link);
+    let pong = PeerMessage::Zab(roo_zab::Message::Pong { round: 1 });
+    two.links.send(link, pong.clone());
+    take!(one, PeerEvent::Received { message, .. } if message == pong);
+    let spaces = || two.inbox.links_with_space.lock().clone();
+    assert_eq!(spaces(), []);
+    for _ in 0..40 {
+        take!(one, PeerEvent::Received { permit, .. } => drop(permit));
+    }
+    assert_eq!(spaces(), [link]);
 }

@@ -68,6 +68,7 @@ fn of_zab(message: &Message) -> usize {
         | Message::Trunc { .. }
         | Message::Snap { .. }
         | Message::Ack { .. }
+        | Message::Durable { .. }
         | Message::Commit { .. }
         | Message::CommitAndActivate { .. }
         | Message::UpToDate

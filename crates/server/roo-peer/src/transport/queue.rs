@@ -31,6 +31,8 @@ struct State {
     is_keep_alive_due: bool,
     status: QueueState,
     writer: Option<Waker>,
+    /// See [`SendQueue::on_space`].
+    on_space: Option<Box<dyn FnOnce() + Send>>,
 }
 
 enum QueueState {
@@ -77,6 +79,7 @@ impl SendQueue {
                 is_keep_alive_due: false,
                 status: QueueState::Open,
                 writer: None,
+                on_space: None,
             }),
             drained: Condvar::new(),
         }
@@ -125,6 +128,22 @@ impl SendQueue {
     pub(crate) fn has_space(&self) -> Option<bool> {
         let state = self.state.lock();
         matches!(state.status, QueueState::Open).then_some(state.bytes <= self.max_bulk_bytes)
+    }
+
+    /// Calls `notify` as soon as the queue has room for bulk data. It replaces an earlier callback.
+    pub(crate) fn on_space(&self, notify: Box<dyn FnOnce() + Send>) {
+        let mut state = self.state.lock();
+        state.on_space = Some(notify);
+        self.notify_if_space(state);
+    }
+
+    fn notify_if_space(&self, mut state: MutexGuard<'_, State>) {
+        if state.bytes <= self.max_bulk_bytes
+            && let Some(notify) = state.on_space.take()
+        {
+            drop(state);
+            notify();
+        }
     }
 
     /// Waits until `fits` accepts the number of queued bytes. Fails if the queue is closed, or if
@@ -203,7 +222,7 @@ impl SendQueue {
         }
         state.bytes -= taken;
         state.batches_taken += 1;
-        drop(state);
+        self.notify_if_space(state);
         self.drained.notify_all();
         Poll::Ready(Batch::Messages(batch))
     }

@@ -11,27 +11,47 @@ use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
 use roo_replica::peer_message::PeerMessage;
 use roo_zab::message::LinkId;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::instances::InstanceId;
 use super::message_size;
 use super::queue::{BulkError, PushError, SendQueue};
 use crate::events::{LinkGone, PeerEvent, PeerEvents, Permit};
 use crate::limits::RECEIVING_INTERVAL;
 use crate::parameters::Parameters;
 
+/// One of a link's connections. A link to an Apache ZooKeeper server only has the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Channel {
+    Data,
+    Heartbeats,
+}
+
+/// Pairs the two connections of an accepted link: the dialling process, and its id for the link.
+pub(crate) type PairingKey = (InstanceId, LinkId);
+
+/// What a keep-alive takes of the receive budget, in bytes.
+const KEEP_ALIVE_BYTES: usize = 128;
+
 /// One end of a link.
 pub(crate) struct Link {
     pub(crate) id: LinkId,
     pub(crate) peer: ServerId,
-    pub(crate) queue: SendQueue,
+    /// The messages to send, for each [`Channel`].
+    queues: [SendQueue; 2],
+    /// Whether heartbeats have their own connection.
+    separates_heartbeats: AtomicBool,
+    /// Set while an accepted link waits for that connection.
+    pairing_key: Mutex<Option<PairingKey>>,
     /// This server has closed the link: queued messages are still sent, received ones are dropped.
     pub(crate) closing: CancellationToken,
     /// The link is broken in both directions.
     pub(crate) gone: CancellationToken,
-    /// Limits the received bytes that wait to be processed: `receive_bytes` permits, one per byte.
-    budget: Arc<Semaphore>,
+    /// Limits the received bytes that wait to be processed: `receive_bytes` permits, one per byte,
+    /// for each [`Channel`].
+    budgets: [Arc<Semaphore>; 2],
     receive_bytes: usize,
     /// False once the link has been removed from the registry; no more messages are delivered then.
     is_registered: AtomicBool,
@@ -41,6 +61,8 @@ pub(crate) struct Registry {
     events: Arc<dyn PeerEvents>,
     links: Mutex<HashMap<LinkId, Arc<Link>>>,
     next_accepted_id: AtomicU64,
+    /// Notified when a link gets its [`PairingKey`].
+    pairing: Notify,
     max_message_bytes: usize,
     bulk_timeout: Duration,
 }
@@ -52,6 +74,7 @@ pub(crate) struct ProgressReporter {
     /// Empty until the connection is known to carry a link.
     link: Arc<OnceLock<LinkId>>,
     next_at: Instant,
+    unreported_bytes: usize,
 }
 
 impl ProgressReporter {
@@ -60,11 +83,13 @@ impl ProgressReporter {
         self.link.get_or_init(|| link);
     }
 
-    pub(crate) fn on_bytes(&mut self) {
+    pub(crate) fn on_bytes(&mut self, bytes: usize) {
+        self.unreported_bytes = self.unreported_bytes.saturating_add(bytes);
         let now = Instant::now();
         if let Some(link) = self.link.get().filter(|_| now >= self.next_at) {
             self.next_at = now + RECEIVING_INTERVAL;
-            self.events.on_receiving(*link);
+            self.events
+                .on_receiving(*link, std::mem::take(&mut self.unreported_bytes));
         }
     }
 }
@@ -99,13 +124,40 @@ impl Link {
         Self {
             id,
             peer,
-            queue: SendQueue::new(parameters.send_queue_bytes, parameters.bulk_bytes),
+            queues: [(); 2]
+                .map(|()| SendQueue::new(parameters.send_queue_bytes, parameters.bulk_bytes)),
+            separates_heartbeats: AtomicBool::new(false),
+            pairing_key: Mutex::default(),
             closing: CancellationToken::new(),
             gone: CancellationToken::new(),
-            budget: Arc::new(Semaphore::new(receive_bytes)),
+            budgets: [(); 2].map(|()| Arc::new(Semaphore::new(receive_bytes))),
             receive_bytes,
             is_registered: AtomicBool::new(true),
         }
+    }
+
+    pub(crate) const fn queue(&self, channel: Channel) -> &SendQueue {
+        &self.queues[channel as usize]
+    }
+
+    /// Sends heartbeats on their own connection from now on.
+    pub(crate) fn separate_heartbeats(&self) {
+        self.separates_heartbeats.store(true, Ordering::Release);
+    }
+
+    /// Waits until the receive budget has room for `bytes`, or is unused.
+    async fn reserve(
+        &self,
+        channel: Channel,
+        bytes: usize,
+    ) -> Result<OwnedSemaphorePermit, LinkEnd> {
+        let bytes = u32::try_from(bytes.min(self.receive_bytes)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.budgets[channel as usize]).acquire_many_owned(bytes);
+        let permit = self.unless_ended(permit).await?;
+        if !self.is_registered.load(Ordering::Acquire) {
+            return Err(LinkEnd::Closing);
+        }
+        permit.map_err(|_| LinkEnd::broken())
     }
 
     /// Waits for `work`, unless the link is closed or breaks first.
@@ -133,8 +185,8 @@ impl Link {
     }
 
     /// Aborts the link and discards its queued messages. The link's task then reports `LinkClosed`.
-    fn abort(&self, why: &str) {
-        self.queue.discard_and_close(why.to_owned());
+    pub(crate) fn abort(&self, why: &str) {
+        self.queue(Channel::Data).discard_and_close(why.to_owned());
         self.gone.cancel();
     }
 }
@@ -145,6 +197,7 @@ impl Registry {
             events,
             links: Mutex::default(),
             next_accepted_id: AtomicU64::new(1),
+            pairing: Notify::new(),
             max_message_bytes: parameters.max_message_bytes,
             bulk_timeout: parameters.bulk_timeout,
         }
@@ -171,6 +224,7 @@ impl Registry {
             events: Arc::clone(&self.events),
             link: Arc::new(link.map(OnceLock::from).unwrap_or_default()),
             next_at: Instant::now(),
+            unreported_bytes: 0,
         }
     }
 
@@ -189,17 +243,45 @@ impl Registry {
         link
     }
 
+    /// Lets the heartbeat connection with this key join an accepted link.
+    pub(crate) fn expect_heartbeats(&self, link: &Link, key: PairingKey) {
+        link.separate_heartbeats();
+        *link.pairing_key.lock() = Some(key);
+        self.pairing.notify_waiters();
+    }
+
+    /// Waits for the link that a heartbeat connection of `peer` belongs to. Only one can claim it.
+    pub(crate) async fn claim_heartbeats(&self, peer: ServerId, key: PairingKey) -> Arc<Link> {
+        let claim = |link: &&Arc<Link>| {
+            link.peer == peer && link.pairing_key.lock().take_if(|it| *it == key).is_some()
+        };
+        loop {
+            let changed = self.pairing.notified();
+            if let Some(link) = self.links.lock().values().find(claim) {
+                return Arc::clone(link);
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) async fn report_keep_alive(&self, link: &Link) -> Result<(), LinkEnd> {
+        let permit = Permit::new(link.reserve(Channel::Heartbeats, KEEP_ALIVE_BYTES).await?);
+        self.events.deliver(PeerEvent::KeepAlive {
+            link: link.id,
+            permit,
+        });
+        Ok(())
+    }
+
     /// Delivers messages, once the receive budget has room for all of them.
     pub(crate) async fn receive(
         &self,
         link: &Link,
+        channel: Channel,
         messages: Vec<PeerMessage>,
     ) -> Result<(), LinkEnd> {
         let bytes = messages.iter().map(message_size::of).sum::<usize>();
-        let bytes = u32::try_from(bytes.min(link.receive_bytes)).unwrap_or(u32::MAX);
-        let budget = Arc::clone(&link.budget).acquire_many_owned(bytes);
-        let budget = link.unless_ended(budget).await?;
-        let mut budget = budget.map_err(|_| LinkEnd::broken())?;
+        let mut budget = link.reserve(channel, bytes).await?;
         let mut events = Vec::with_capacity(messages.len());
         for message in messages {
             let part = message_size::of(&message).min(budget.num_permits());
@@ -210,9 +292,6 @@ impl Registry {
                 permit: Permit::new(permit),
             });
         }
-        if !link.is_registered.load(Ordering::Acquire) {
-            return Err(LinkEnd::Closing);
-        }
         self.events.deliver_all(events);
         Ok(())
     }
@@ -221,19 +300,19 @@ impl Registry {
         self.links
             .lock()
             .values()
-            .for_each(|link| link.queue.keep_alive());
+            .for_each(|link| link.queue(Channel::Heartbeats).keep_alive());
     }
 
     /// Ends a link whose connection is lost.
     pub(crate) fn on_connection_lost(&self, link: &Link) {
-        link.queue.abandon();
+        link.queues.iter().for_each(SendQueue::abandon);
         self.report_end(link);
         link.gone.cancel();
     }
 
     /// Ends a link and tells the peer why.
     pub(crate) fn abort_with_reason(&self, link: &Link, why: String) {
-        link.queue.discard_and_close(why);
+        link.queue(Channel::Data).discard_and_close(why);
         self.report_end(link);
     }
 
@@ -261,7 +340,7 @@ impl Registry {
         self.links.lock().get(&id).map(Arc::clone)
     }
 
-    pub(crate) fn send(&self, id: LinkId, messages: Vec<PeerMessage>) {
+    pub(crate) fn send(&self, id: LinkId, mut messages: Vec<PeerMessage>) {
         let Some(link) = self.link(id) else {
             return;
         };
@@ -271,7 +350,17 @@ impl Registry {
         {
             return;
         }
-        if let Err(PushError::Full(bytes)) = link.queue.push(messages) {
+        let separates = link.separates_heartbeats.load(Ordering::Acquire);
+        let heartbeats = messages
+            .extract_if(.., |it| separates && it.is_heartbeat())
+            .collect();
+        let push = |channel, messages: Vec<_>| match messages.is_empty() {
+            true => Ok(()),
+            false => link.queue(channel).push(messages),
+        };
+        if let Err(PushError::Full(bytes)) =
+            push(Channel::Data, messages).and_then(|()| push(Channel::Heartbeats, heartbeats))
+        {
             // This runs on the caller's thread, so `LinkClosed` is left to the link's own task.
             tracing::warn!(
                 "server {} is too slow, {bytes} bytes are waiting for it: closing link {}",
@@ -287,13 +376,23 @@ impl Registry {
         if !self.check_message_size(&link, &message) {
             return Err(LinkGone);
         }
-        let pushed = link.queue.push_bulk(message, self.bulk_timeout);
+        let pushed = link
+            .queue(Channel::Data)
+            .push_bulk(message, self.bulk_timeout);
         self.close_if_stalled(&link, pushed)
     }
 
     pub(crate) fn has_space(&self, id: LinkId) -> Result<bool, LinkGone> {
         let link = self.link(id).ok_or(LinkGone)?;
-        link.queue.has_space().ok_or(LinkGone)
+        link.queue(Channel::Data).has_space().ok_or(LinkGone)
+    }
+
+    pub(crate) fn await_space(&self, id: LinkId) {
+        if let Some(link) = self.link(id) {
+            let events = Arc::clone(&self.events);
+            link.queue(Channel::Data)
+                .on_space(Box::new(move || events.on_space(id)));
+        }
     }
 
     /// Closes a link whose peer has stopped reading, so that it doesn't block the sender or hold
@@ -347,5 +446,5 @@ fn close(link: &Link, why: &str) {
     // Safety of order: the writer cancels `gone` when it has emptied a closed queue. A reader that
     // saw that first would reset the connection, and the peer could miss the last messages.
     link.closing.cancel();
-    link.queue.close(why.to_owned());
+    link.queue(Channel::Data).close(why.to_owned());
 }

@@ -158,10 +158,6 @@ impl Transfer {
 
     /// Reads the next part. Returns `None` if it was only checked.
     fn read(&mut self, shared: &Shared) -> Result<Option<History>, StoreError> {
-        if self.job.purpose == HistoryPurpose::AwaitSpace {
-            let (records, end) = (Vec::new(), true);
-            return Ok(Some(History::Records { records, end }));
-        }
         if self.reader.is_none() {
             let HistoryJob { from, upto, .. } = self.job;
             let max_record = shared.config.lock().max_record_bytes();

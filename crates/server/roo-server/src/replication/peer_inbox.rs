@@ -144,6 +144,9 @@ impl PeerInbox {
                 let event = roo_zab::Event::Notified { from, notification };
                 (Event::Zab(event), Some(permit))
             }
+            PeerEvent::KeepAlive { link, permit } => {
+                (Event::Zab(roo_zab::Event::KeepAlive { link }), Some(permit))
+            }
             PeerEvent::Reachable { peer, took } => {
                 let connect_ms = in_ms(took);
                 self.set_reachable(peer, true);
@@ -200,8 +203,13 @@ impl PeerEvents for PeerInbox {
         self.shared.inbox.push_all(&mut inputs.collect());
     }
 
-    fn on_receiving(&self, link: LinkId) {
-        let event = Event::Zab(roo_zab::Event::Receiving { link });
+    fn on_space(&self, link: LinkId) {
+        let event = Event::Zab(roo_zab::Event::LinkHasSpace { link });
+        self.shared.inbox.push(Input::Event(event));
+    }
+
+    fn on_receiving(&self, link: LinkId, bytes: usize) {
+        let event = Event::Zab(roo_zab::Event::Receiving { link, bytes });
         self.shared.inbox.push(Input::Event(event));
     }
 

@@ -199,6 +199,10 @@ impl ReplicaLoop {
         drop(state);
         if is_deadline_reached {
             self.metrics.log_reconfig_error(&self.replica);
+            *shared.ensemble.slowest_learner_zxid.lock() = self
+                .replica
+                .zab()
+                .and_then(roo_zab::Zab::slowest_learner_zxid);
         }
         self.backlog.release(self.storage_queue());
         self.metrics.measure_batch(inputs, began);
@@ -465,6 +469,7 @@ impl ReplicaLoop {
         let links = &peers.links;
         match effect {
             LinkEffect::Notify { to, notification } => links.notify(to, notification),
+            LinkEffect::AwaitSpace { link } => links.await_space(link),
             LinkEffect::Redial { peer } => {
                 let now = self.shared.clock.now();
                 self.shared

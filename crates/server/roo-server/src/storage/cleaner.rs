@@ -221,7 +221,12 @@ fn exemptions(shared: &StorageContext, purge: Purge) -> Exemptions {
     let usual = purge.exemptions(shared);
     // With an autopurge key, Apache ZooKeeper would have removed its old files, too.
     let upto = usual.upto.filter(|_| !purge.policy.is_configured);
-    Exemptions { upto, ..usual }
+    // A learner that is behind can get a snapshot instead.
+    Exemptions {
+        upto,
+        unsent_after: None,
+        ..usual
+    }
 }
 
 fn measure(

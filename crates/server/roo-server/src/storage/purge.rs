@@ -57,12 +57,13 @@ impl Purge {
         Ok(report.files.len())
     }
 
-    /// The files that the server found at its first start, and those that the backup needs.
+    /// The files that the server found at its first start, and those that the backup or a learner needs.
     pub(super) fn exemptions(&self, shared: &StorageContext) -> Exemptions {
         let cluster_id = &shared.ensemble.cluster_id;
         Exemptions {
             upto: cluster_id.purge_exempt_upto(self.policy.is_configured, shared.clock.wall()),
             unsaved: shared.backup.as_ref().map(|backup| backup.unsaved()),
+            unsent_after: *shared.ensemble.slowest_learner_zxid.lock(),
         }
     }
 }

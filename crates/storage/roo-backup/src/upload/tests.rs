@@ -157,6 +157,7 @@ impl TestServer {
         let spared = Exemptions {
             upto: Some(Zxid(spared)),
             unsaved: Some(UnsavedLogs { after, max_bytes }),
+            unsent_after: None,
         };
         purge(self.disk.as_ref(), &self.dir, 3, spared).unwrap()
     }

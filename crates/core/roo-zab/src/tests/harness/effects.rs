@@ -26,6 +26,7 @@ impl World {
                 assert_ne!(to, id, "a notification to oneself");
                 self.notices.insert((id, to), (sequence, notification));
             }
+            Effect::Link(LinkEffect::AwaitSpace { link }) => self.send(id, link, Packet::Space),
             Effect::Link(LinkEffect::Redial { peer }) => {
                 self.redials.insert((id, peer), sequence);
             }

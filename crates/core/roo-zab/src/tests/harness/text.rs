@@ -86,6 +86,7 @@ pub(super) fn message_text(from: ServerId, to: ServerId, message: &Message) -> S
         Message::NewLeader { epoch, ensemble } => {
             format!("NEWLEADER {epoch}.0 version {:x}", ensemble.version)
         }
+        Message::Durable { zxid } => format!("DURABLE {}", short(*zxid)),
         Message::UpToDate => "UPTODATE".to_string(),
         Message::Ping { zxid, .. } => format!("PING {}", short(*zxid)),
         Message::Pong { .. } => "PONG".to_string(),

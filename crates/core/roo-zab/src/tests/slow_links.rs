@@ -1,0 +1,191 @@
+//! Links that are slower than the writers, and commits at followers.
+
+use roo_proto::ids::{ServerId, Zxid};
+
+use super::failures::ensemble_of;
+use super::harness::{World, config, ensemble};
+use crate::message::NO_VOTE;
+use crate::status::Phase;
+
+const VOTER: ServerId = ServerId(1);
+const OBSERVER: ServerId = ServerId(4);
+const COMMIT_LOG_BYTES: usize = 8_000;
+
+/// Commits a record of 1,000 bytes every 10 ms, and returns the last zxid.
+fn write(world: &mut World, count: usize) -> Zxid {
+    let leader = world.leader().unwrap();
+    for _ in 0..count {
+        world.propose(leader, &"x".repeat(1_000));
+        world.advance(10);
+    }
+    world.zab(leader).status().committed
+}
+
+/// Commits far more than fits into memory while only heartbeats reach `slow`. Also returns the leader.
+fn with_backlog(slow: ServerId) -> (World, ServerId) {
+    let mut config = config(NO_VOTE);
+    (config.tick_ms, config.commit_log_bytes) = (2_000, COMMIT_LOG_BYTES);
+    config.reconfig_enabled = true;
+    let mut world = World::started(config, &[1, 2, 3], &[4]);
+    let leader = world.leader().unwrap();
+    write(&mut world, 1);
+    world.held_data.insert(slow);
+    world.log.clear();
+    write(&mut world, 200);
+    (world, leader)
+}
+
+fn has_closed_a_link(world: &World) -> bool {
+    world.log.iter().any(|it| it.contains("closes a link"))
+}
+
+#[test]
+fn a_learner_behind_a_slow_link_keeps_serving_and_catches_up_from_the_log() {
+    for slow in [VOTER, OBSERVER] {
+        let (mut world, leader) = with_backlog(slow);
+        assert!(world.packets_to(slow) <= 4);
+        assert!(world.zab(leader).server.log.window.bytes() <= 2 * COMMIT_LOG_BYTES);
+        assert!((1_900..=2_000).contains(&world.zab(slow).status().lag_ms));
+        world.held_data.clear();
+        let last = write(&mut world, 1);
+        assert_eq!(world.node(slow).state_zxid, last);
+        assert_eq!(world.zab(slow).status().lag_ms, 0);
+        assert!(!has_closed_a_link(&world));
+    }
+}
+
+#[test]
+fn a_learner_that_is_behind_activates_each_ensemble_that_it_has_missed() {
+    for slow in [VOTER, OBSERVER] {
+        let (mut world, leader) = with_backlog(slow);
+        for observers in [&[4, 5][..], &[4, 5, 6]] {
+            let zxid = world.zab(leader).next_zxid().unwrap();
+            world.propose_at(
+                leader,
+                zxid,
+                "r",
+                Some(ensemble(zxid.0, &[1, 2, 3], observers)),
+            );
+            write(&mut world, 30);
+        }
+        world.held_data.clear();
+        world.settle();
+        assert_eq!(world.zab(slow).ensemble().members.len(), 6);
+        assert!(!has_closed_a_link(&world));
+    }
+}
+
+#[test]
+fn a_data_connection_without_progress_is_closed_after_the_sync_limit() {
+    for slow in [VOTER, OBSERVER] {
+        let (mut world, _) = with_backlog(slow);
+        world.advance(world.config.sync_timeout_ms() - 2_200);
+        assert!(!has_closed_a_link(&world));
+        world.advance(400);
+        assert!(has_closed_a_link(&world));
+    }
+}
+
+#[test]
+fn a_backlog_does_not_hide_that_the_leader_has_stopped() {
+    let (mut world, leader) = with_backlog(OBSERVER);
+    world.cut.insert((leader, OBSERVER));
+    world.trickle(700, 1_000);
+    assert_ne!(world.zab(OBSERVER).status().phase, Phase::Following);
+}
+
+/// Runs until the observer serves again. Returns the most bytes of records that it has had in memory.
+fn rejoin(world: &mut World) -> usize {
+    let (mut has_left, mut most) = (false, 0);
+    world.held_data.clear();
+    loop {
+        let zab = world.zab(OBSERVER);
+        most = most.max(zab.server.log.window.bytes());
+        let is_following = zab.status().phase == Phase::Following;
+        if is_following && has_left {
+            return most;
+        }
+        has_left |= !is_following;
+        world.choose(world.choices()[0]);
+    }
+}
+
+#[test]
+fn a_learner_whose_link_breaks_serves_again_before_it_catches_up() {
+    let (mut world, leader) = with_backlog(OBSERVER);
+    world.break_links(leader, OBSERVER);
+    rejoin(&mut world);
+    assert_eq!(world.node(OBSERVER).state.len(), 1);
+    world.settle();
+    assert_eq!(world.node(OBSERVER).state.len(), 201);
+}
+
+#[test]
+fn a_restarted_learner_catches_up_first_without_keeping_everything_in_memory() {
+    let (mut world, _) = with_backlog(OBSERVER);
+    world.crash(OBSERVER, 0);
+    world.start(OBSERVER);
+    assert!(rejoin(&mut world) <= COMMIT_LOG_BYTES + 1_000);
+    assert_eq!(world.node(OBSERVER).state.len(), 201);
+}
+
+#[test]
+fn a_learner_gets_a_snapshot_if_the_log_no_longer_reaches_back() {
+    let (mut world, leader) = with_backlog(OBSERVER);
+    world.purge(leader);
+    world.held_data.clear();
+    world.advance(500);
+    assert_eq!(world.node(OBSERVER).state.len(), 201);
+}
+
+#[test]
+fn a_follower_commits_what_it_and_the_leader_have_on_disk() {
+    for is_leader_slow in [true, false] {
+        let (mut world, [leader, a, b]) = ensemble_of();
+        world.held_acks.extend([a, b]);
+        world
+            .held_disks
+            .insert(if is_leader_slow { leader } else { a });
+        let zxid = world.propose(leader, "second").unwrap();
+        world.settle();
+        assert!(world.node(a).state_zxid < zxid);
+        world.held_disks.clear();
+        world.settle();
+        assert_eq!(world.node(a).state_zxid, zxid);
+        assert!(world.node(leader).state_zxid < zxid);
+        assert_eq!(world.zab(leader).read_index(), zxid);
+
+        // The acknowledgement is lost, and the follower must not be told to truncate.
+        world.break_links(leader, a);
+        world.held_acks.remove(&a);
+        world.log.clear();
+        world.advance(300);
+        assert_eq!(world.node(leader).state_zxid, zxid);
+        assert!(!has_closed_a_link(&world));
+    }
+}
+
+#[test]
+fn a_follower_waits_for_the_leaders_commit_if_the_two_are_no_quorum() {
+    let (mut world, [leader, others @ ..]) = ensemble_of::<5>();
+    world.held_acks.extend(others);
+    let zxid = world.propose(leader, "second").unwrap();
+    world.settle();
+    assert!(others.iter().all(|id| world.node(*id).state_zxid < zxid));
+}
+
+#[test]
+fn a_follower_that_restarts_serves_what_it_had_committed_before_its_leader() {
+    let (mut world, [leader, a, b]) = ensemble_of();
+    world.held_acks.extend([a, b]);
+    let zxid = world.propose(leader, "second").unwrap();
+    world.settle();
+    world.break_links(leader, a);
+    world.crash(a, 0);
+    world.held_acks.remove(&a);
+    world.start(a);
+    while world.zab(a).status().phase != Phase::Following {
+        world.choose(world.choices()[0]);
+    }
+    assert_eq!(world.node(a).state_zxid, zxid);
+}
