@@ -94,3 +94,17 @@ fn passwords_are_also_secret_if_the_servers_start_one_after_another() {
         assert!(!is_guessable(&first), "{at}");
     }
 }
+
+#[test]
+fn passwords_are_apaches_while_a_member_that_has_never_started_may_need_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut servers = Cluster::builder(dir.path())
+        .servers(kind(), 3)
+        .prepare()
+        .unwrap();
+    for at in 0..2 {
+        servers[at].launch(&[]).unwrap();
+    }
+    let first = await_response(&servers[0], &ConnectRequest::default(), |_| true);
+    assert!(is_guessable(&first));
+}

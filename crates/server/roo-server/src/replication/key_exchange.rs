@@ -20,7 +20,7 @@ use roo_replica::event::{ConnId, Connect, Event};
 use roo_replica::{Replica, Role};
 use roo_store::disk::Disk;
 use roo_store::small_file;
-use roo_zab::PeerKind;
+use roo_zab::{PeerKind, is_quorum};
 
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
@@ -142,24 +142,30 @@ impl SessionGate {
         let Some(member) = &config.ensemble else {
             return false;
         };
-        let mut others = other_members(shared, member.me, replica.role()).into_iter();
+        // The members of a new ensemble usually start at about the same time.
+        let age_ms = now.millis_since(shared.ensemble.role.lock().1);
+        let skips_unknown = is_new(shared, replica.role()) && age_ms < EXCHANGE_MS;
+        let mut others = other_members(shared, member.me, skips_unknown).into_iter();
         config.secret_session_passwords != Some(false)
             && others.all(|id| shared.ensemble.is_rookeeper(id))
             && now < *self.deadline.get_or_insert(Time(now.0 + EXCHANGE_MS))
     }
 }
 
-/// The members that must agree to a key. A new ensemble that has started without some of them doesn't
-/// wait for those, because it has never had a server of Apache's.
-fn other_members(shared: &Shared, me: ServerId, role: Role) -> Vec<ServerId> {
-    let view = &shared.ensemble;
+/// Whether the ensemble is in the first epoch of a history that began empty.
+fn is_new(shared: &Shared, role: Role) -> bool {
     let is_first_epoch = matches!(
         role,
         Role::Leading { epoch: 1, .. } | Role::Learning { epoch: 1, .. }
     );
-    let is_new = is_first_epoch && view.cluster_id.own().is_original;
+    is_first_epoch && shared.ensemble.cluster_id.own().is_original
+}
+
+/// The other members; with `skips_unknown`, only those that this server has ever reached.
+fn other_members(shared: &Shared, me: ServerId, skips_unknown: bool) -> Vec<ServerId> {
+    let view = &shared.ensemble;
     let mut others: Vec<_> = view.active.lock().members.keys().copied().collect();
-    others.retain(|id| *id != me && (!is_new || view.kinds.lock().contains_key(id)));
+    others.retain(|id| *id != me && (!skips_unknown || view.kinds.lock().contains_key(id)));
     others
 }
 
@@ -182,7 +188,11 @@ impl Exchange {
         let (view, config) = (&shared.ensemble, Arc::clone(&shared.config.lock()));
         let (role, since): (Role, Time) = *view.role.lock();
         let age_ms = shared.clock.now().millis_since(since);
-        let others = other_members(&shared, self.me, role);
+        // A member that hasn't started yet may run Apache ZooKeeper, which rejects secret passwords. Only
+        // a server that is meant to begin alone doesn't wait for it.
+        let begins_alone =
+            is_new(&shared, role) && is_quorum(&view.active.lock(), |id| id == self.me);
+        let others = other_members(&shared, self.me, begins_alone);
         let has_apache = others
             .iter()
             .any(|id| view.kinds.lock().get(id) == Some(&PeerKind::Apache));
