@@ -207,6 +207,8 @@ pub struct EnsembleStatus {
     pub epoch: Option<u64>,
     pub round: Option<u64>,
     pub vote: Option<i64>,
+    /// For how long this server has known of a committed write that hasn't arrived, in ms.
+    pub lag_ms: u64,
     /// The last transaction in the log, the last one that is durable, and the last one known to be
     /// committed.
     #[serde(with = "zxid")]

@@ -63,7 +63,12 @@ fn cells(report: &ServerReport, health: &EnsembleHealth) -> [String; COLUMNS] {
         role.to_owned(),
         number(epoch(probed)),
         probed.zxid().map_or_else(dash, |zxid| format!("{zxid:#x}")),
-        health.lag(report).map_or_else(dash, |lag| lag.to_string()),
+        health
+            .lag(report)
+            .map_or_else(dash, |lag| match lag_ms(status) {
+                ms @ 1000.. => format!("{lag}({})", duration(ms)),
+                _ => lag.to_string(),
+            }),
         number(status.sessions),
         status.uptime_ms.map_or_else(dash, duration),
         version(status).unwrap_or_else(dash),
@@ -73,6 +78,10 @@ fn cells(report: &ServerReport, health: &EnsembleHealth) -> [String; COLUMNS] {
         sync_p99_ms(status).map_or_else(dash, |ms| format!("{ms}ms")),
         address,
     ]
+}
+
+fn lag_ms(status: &ServerStatus) -> u64 {
+    status.ensemble.as_ref().map_or(0, |it| it.lag_ms)
 }
 
 fn version(status: &ServerStatus) -> Option<String> {
@@ -122,6 +131,7 @@ pub(crate) fn to_json(status: &EnsembleHealth) -> Value {
                 object["epoch"] = epoch(probed).into();
                 object["zxid"] = probed.zxid().map(|zxid| format!("{zxid:#x}")).into();
                 object["lag"] = status.lag(report).and_then(Lag::transactions).into();
+                object["lag_ms"] = lag_ms(&probed.status).into();
                 object["sessions"] = probed.status.sessions.into();
                 object["uptime_ms"] = probed.status.uptime_ms.into();
                 object["version"] = probed.status.version.as_str().into();

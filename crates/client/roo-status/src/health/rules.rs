@@ -30,6 +30,8 @@ const DISK_WARNING_PERCENT: u64 = 20;
 const MEMORY_ERROR_PERCENT: u64 = 98;
 /// Syncs that take longer than this slow down every write.
 const SLOW_SYNC_MS: f64 = 50.0;
+/// From about this lag on, clients time out while they connect.
+const LAG_WARNING_MS: u64 = 3_000;
 const CERTIFICATE_ERROR_MS: u64 = 14 * DAY_MS;
 const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
 /// A failing backup is a warning at first, and an error after this time.
@@ -65,6 +67,7 @@ pub enum Rule {
     DiskSpace,
     Memory,
     SlowSyncs,
+    ReplicationLag,
     Certificate,
     Backup,
     OpenFiles,
@@ -143,6 +146,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
         Check::Ensemble(consistency::outdated_lists),
     ),
     (Rule::SlowSyncs, Check::Server(slow_syncs)),
+    (Rule::ReplicationLag, Check::Server(replication_lag)),
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),
     (Rule::Memory, Check::Server(memory)),
@@ -299,6 +303,15 @@ fn slow_syncs(
         "every write waits for a sync on a majority of the servers",
         "put dataLogDir on a fast disk that nothing else uses",
     ))
+}
+
+fn replication_lag(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
+    let ms = status.ensemble.as_ref()?.lag_ms;
+    (ms >= LAG_WARNING_MS).then(|| warning(
+format!("server {name} is {} behind the leader", duration(ms)),
+"its reads are that stale, and its clients' writes and new connections wait that long",
+"wait until the burst of writes has passed; if the lag keeps growing, write less, or give this server a faster link or disk",
+))
 }
 
 fn client_certificate(server: &Server<'_>) -> Option<Finding> {

@@ -453,3 +453,16 @@ fn lag_is_counted_within_an_epoch() {
         );
     }
 }
+
+#[test]
+fn a_server_that_is_seconds_behind_is_reported() {
+    for (lag_ms, is_reported) in [(500, false), (20_000, true)] {
+        let (mut servers, mut slow) = (two(), follower(1));
+        member(&mut slow).lag_ms = lag_ms;
+        servers[0] = report("1", Ok(slow));
+        let found = status(servers)
+            .problems()
+            .any(|it| it.ends_with("behind the leader"));
+        assert_eq!(found, is_reported);
+    }
+}

@@ -85,6 +85,7 @@ const fn title(rule: Rule) -> &'static str {
         Rule::DiskSpace => "low disk space on",
         Rule::StalledDisk => "stalled disk on",
         Rule::SlowSyncs => "slow disk on",
+        Rule::ReplicationLag => "stale data on",
         Rule::FailingDisk => "failing disk on",
         Rule::Memory => "low memory on",
         Rule::OpenFiles => "too many open files on",

@@ -195,6 +195,7 @@ fn with_zab(status: EnsembleStatus, zab: &Status) -> EnsembleStatus {
         epoch: Some(u64::from(zab.epoch)),
         round: Some(zab.round),
         vote: Some(zab.vote.leader.0),
+        lag_ms: zab.lag_ms,
         logged: Some(zab.last_proposed),
         durable: Some(zab.durable),
         committed: Some(zab.committed),

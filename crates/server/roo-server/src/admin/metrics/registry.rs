@@ -465,6 +465,11 @@ const COMPUTED: &[Metric] = &[
         |sample| Some(u64::from(sample.health.is_failing(sample.shared.clock.wall())).into()),
     ),
     gauge(
+        "roo_replication_lag_ms",
+        "For how long this server has known of a committed write that hasn't arrived. Its reads are at least that stale. 0 without a leader.",
+        |sample| Some(sample.replica.zab.as_ref().map_or(0, |it| it.lag_ms).into()),
+    ),
+    gauge(
         "roo_rival_leaders",
         "Other servers that lead at the same time as this one.",
         |sample| {
