@@ -182,6 +182,7 @@ impl Leader {
     }
 
     fn on_renew(&mut self, link: LinkId, peer: ServerId, at: Time, server: &mut Server) {
+        server.zab_event(roo_zab::Event::KeepAlive { link });
         // A learner reports its clients' activity before it answers a ping.
         let pinged_at = server
             .zab

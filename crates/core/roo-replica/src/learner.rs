@@ -147,6 +147,22 @@ impl Learner {
         }
     }
 
+    /// Asks for a lease if no ping has prompted that for a heartbeat. The leader then hears from this
+    /// server after one trip, where the answer to a ping takes two.
+    pub(crate) fn on_heartbeat(&mut self, server: &mut Server) {
+        // The leader counts the request as proof that this server still follows it.
+        let zab = server
+            .zab
+            .as_deref()
+            .filter(|zab| zab.leader_link() == Some(self.link));
+        if zab
+            .zip(self.lease_requested_at)
+            .is_some_and(|(zab, at)| server.now.millis_since(at) >= zab.config().heartbeat_ms)
+        {
+            self.report_activity(server);
+        }
+    }
+
     fn touch_handshakes(&mut self, server: &Server) {
         for origin in server.in_flight.iter().filter_map(InFlight::origin) {
             if let Origin::Handshake(new) = origin

@@ -470,6 +470,8 @@ impl Replica {
             if let RoleState::Leading(leader) = &mut self.role_state {
                 leader.renew_own_lease(&mut self.server);
                 self.server.lend_spare_memory(state);
+            } else if let RoleState::Learning(learner) = &mut self.role_state {
+                learner.on_heartbeat(&mut self.server);
             }
             self.server.zab_event(roo_zab::Event::DeadlineReached);
         }

@@ -72,7 +72,7 @@ pub enum Event {
     Received { link: LinkId, message: Message },
     /// Bytes have arrived on a link's data connection. Their message may be incomplete, or not for Zab.
     Receiving { link: LinkId, bytes: usize },
-    /// The peer's replica is busy with a long step, and sends this instead of its heartbeats.
+    /// The peer's replica has sent a heartbeat of its own: it asks for a lease, or is busy with a long step.
     KeepAlive { link: LinkId },
     /// The answer to [`crate::effect::LinkEffect::AwaitSpace`].
     LinkHasSpace { link: LinkId },

@@ -281,3 +281,16 @@ fn a_client_that_dies_in_its_handshake_does_not_keep_its_session_for_the_whole_b
     });
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::NotServing)]);
 }
+
+#[test]
+fn a_follower_reports_its_clients_and_asks_for_a_lease_even_if_no_ping_arrives() {
+    let mut learner = interrupted(&[]);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
+    learner.sent.clear();
+    let (session, at) = (SESSION, learner.now);
+    learner.handle(Event::Touched { session, at });
+    learner.run(500, |_| {});
+    let (sessions, at) = (vec![(SESSION, 8000)], learner.now);
+    let expected = [ToLeader::Touched { sessions }, ToLeader::Renew { at }];
+    assert_eq!(learner.sent, expected.map(PeerMessage::ToLeader));
+}

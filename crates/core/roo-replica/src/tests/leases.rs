@@ -113,3 +113,11 @@ fn a_session_does_not_expire_while_its_handshake_waits_for_a_slow_quorum() {
     }
     assert!(lives(&leader, SESSION));
 }
+
+#[test]
+fn requests_for_leases_keep_a_leader_whose_pings_are_delayed() {
+    let mut leader = with_remote_client();
+    leader.run(1000, renews);
+    leader.run(6000, renews_blindly);
+    assert_eq!(leader.replica.role(), Role::Leading { epoch: 1 });
+}
