@@ -159,6 +159,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             let leader = trial.begin()?;
             build_backlog(trial, leader, &[&[16_000][..], &[900; 39]].concat())
         },
+        // Ten heartbeats a second take a noticeable part of such a link.
+        noise_ms: 500,
         ..Scenario::HARMLESS
     },
     Scenario {
