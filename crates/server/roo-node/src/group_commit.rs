@@ -16,10 +16,10 @@ use roo_zab::message::{LinkId, Message};
 /// out, waiting is paused.
 const MAX_CREDIT: u32 = 8;
 
-/// The first pause lasts for this many commits, and each further one four times as long, up to the
-/// maximum. Each failed wait delays several writes, so more frequent ones would raise their p99.
-const FIRST_PAUSE: u32 = 16;
-const MAX_PAUSE: u32 = 2048;
+/// The first pause lasts for this many commits, and each further one twice as long, up to the
+/// maximum.
+const FIRST_PAUSE: u32 = 8;
+const MAX_PAUSE: u32 = 512;
 
 /// A batch of at least this many proposals is released at once. Holding it back would leave the
 /// disk idle while the CPU works.
@@ -114,7 +114,7 @@ impl AdaptiveGroupCommit {
         } else if let Some(credit) = self.credit.checked_sub(2) {
             self.credit = credit;
         } else {
-            self.pause_length = (4 * self.pause_length).clamp(FIRST_PAUSE, MAX_PAUSE);
+            self.pause_length = (2 * self.pause_length).clamp(FIRST_PAUSE, MAX_PAUSE);
             self.pause_left = self.pause_length;
         }
     }
