@@ -32,6 +32,11 @@ impl Silence {
         self.data_bytes = self.data_bytes.saturating_add(bytes);
     }
 
+    /// Whether the peer's data arrives, but no heartbeat has since this server's last one.
+    pub(crate) const fn has_only_data(self) -> bool {
+        self.since_heartbeat > 0 && self.data_bytes > 0
+    }
+
     pub(crate) const fn ms(self, config: &Config) -> u64 {
         config.heartbeats_ms(if self.data_bytes <= MAX_BYTES_AHEAD {
             self.since_data

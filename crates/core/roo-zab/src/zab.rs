@@ -605,9 +605,7 @@ impl Zab {
         use RoleState::{Leading, Learning};
         let server = &mut self.server;
         match (&mut self.role_state, event) {
-            (Leading(it), Event::Receiving { bytes, .. }) => {
-                it.on_receiving(link, *bytes, server, effects)
-            }
+            (Leading(it), Event::Receiving { bytes, .. }) => it.on_receiving(link, *bytes, server),
             (Leading(it), Event::KeepAlive { .. }) => it.on_keep_alive(link, server),
             (Leading(it), Event::LinkHasSpace { .. }) => it.on_space(link, server, effects),
             (Learning(it), _) if it.link != link => {}

@@ -35,11 +35,12 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
-    fn is_pong_overdue(&self, server: &Server) -> bool {
-        let margin_ms = server.config.heartbeat_ms / 2;
-        self.probe
-            .zip(self.rtt_ms)
-            .is_some_and(|((_, sent), rtt_ms)| server.now.millis_since(sent) > rtt_ms + margin_ms)
+    /// Must precede the pings of `round`. They are the last ones that can announce a congestion, since
+    /// TCP stops sending if it gets no acknowledgement for two heartbeats.
+    fn on_heartbeat(&mut self, round: u64, now: Time) {
+        self.is_congested |= self.silence.has_only_data();
+        self.silence.on_own_heartbeat();
+        self.probe.get_or_insert((round, now));
     }
 
     pub(super) fn on_pong(&mut self, round: u64, server: &Server) {
@@ -114,24 +115,12 @@ impl Zab {
 
 impl Leader {
     /// Handles [`crate::Event::Receiving`].
-    pub(crate) fn on_receiving(
-        &mut self,
-        link: LinkId,
-        bytes: usize,
-        server: &Server,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn on_receiving(&mut self, link: LinkId, bytes: usize, server: &Server) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
         learner.last_activity_at = server.now;
         learner.detector.silence.on_data(bytes);
-        if learner.kind() == PeerKind::RooKeeper
-            && learner.detector.is_pong_overdue(server)
-            && !core::mem::replace(&mut learner.detector.is_congested, true)
-        {
-            self.ping_now(server, effects);
-        }
     }
 
     /// Whether a follower's writes fill a queue on the way to this server. TCP's acknowledgements of the
@@ -139,7 +128,8 @@ impl Leader {
     pub(super) fn is_congested(&self, server: &Server) -> bool {
         self.learners
             .values()
-            .any(|it| it.detector.is_congested && !it.observer && it.is_responsive(server))
+            .filter(|it| it.kind() == PeerKind::RooKeeper && !it.observer)
+            .any(|it| it.detector.is_congested && it.is_responsive(server))
     }
 
     /// Handles [`crate::Event::KeepAlive`].
@@ -159,11 +149,9 @@ impl Leader {
     ) -> NextRole {
         self.ping_at = server.in_ms(server.config.heartbeat_ms);
         for learner in self.learners.values_mut().filter(|it| it.is_synced()) {
-            learner.detector.silence.on_own_heartbeat();
             learner
                 .detector
-                .probe
-                .get_or_insert((self.ping_round + 1, server.now));
+                .on_heartbeat(self.ping_round + 1, server.now);
         }
         let is_established = self.stage == LeaderStage::Broadcasting;
         // A proposed voter that still observes answers pings, but can't help to commit anything.

@@ -94,6 +94,22 @@ fn a_backlog_does_not_hide_that_the_leader_has_stopped() {
     assert_ne!(world.zab(OBSERVER).status().phase, Phase::Following);
 }
 
+#[test]
+fn the_second_unanswered_ping_announces_a_congestion_even_after_a_slow_answer() {
+    let (mut world, leader) = with_backlog(OBSERVER);
+    world.cut.insert((VOTER, leader));
+    world.advance(400);
+    world.cut.clear();
+    world.advance(100);
+
+    world.cut.insert((VOTER, leader));
+    world.trickle(200, 16);
+    // TCP holds back all further pings.
+    world.cut.insert((leader, VOTER));
+    world.advance(2_000);
+    assert_eq!(world.zab(VOTER).status().phase, Phase::Following);
+}
+
 /// Runs until the observer serves again. Returns the most bytes of records that it has had in memory.
 fn rejoin(world: &mut World) -> usize {
     let (mut has_left, mut most) = (false, 0);
