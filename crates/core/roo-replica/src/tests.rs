@@ -488,12 +488,7 @@ impl Server {
     /// Resumes the session on this server. The leader confirms that it's alive.
     fn resume(&mut self, after: Zxid) {
         self.handle(connecting(CONN, SESSION));
-        self.hear_leader(ToLearner::Revalidated {
-            session: SESSION,
-            valid: true,
-            after,
-            notified_upto: None,
-        });
+        self.hear_leader(revalidated(after));
         assert_eq!(self.clients.connected, [SESSION]);
     }
 
@@ -552,6 +547,16 @@ fn connecting(conn: ConnId, session: SessionId) -> Event {
         read_only: None,
     };
     Event::Connecting { conn, connect }
+}
+
+/// The leader's answer that the session is alive.
+const fn revalidated(after: Zxid) -> ToLearner {
+    ToLearner::Revalidated {
+        session: SESSION,
+        valid: true,
+        after,
+        notified_upto: None,
+    }
 }
 
 /// The body of a `sync`.

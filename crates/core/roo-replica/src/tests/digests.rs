@@ -326,12 +326,7 @@ fn a_client_whose_own_session_reveals_a_mismatch_is_refused() {
     let mut learner = Server::compared(|_| {});
     learner.handle(connecting(CONN, SESSION));
     learner.commit_digest(1, OTHER);
-    learner.hear_leader(ToLearner::Revalidated {
-        session: SESSION,
-        valid: true,
-        after: Zxid::ZERO,
-        notified_upto: None,
-    });
+    learner.hear_leader(revalidated(Zxid::ZERO));
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::NotServing)]);
 }
 

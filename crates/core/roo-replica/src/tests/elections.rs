@@ -249,12 +249,7 @@ fn a_delayed_handshake_fails_if_its_session_has_ended_or_the_lease_has_lapsed() 
             learner.hear_leader(ToLearner::SessionEnded { session: SESSION });
         }
         learner.hear_leader(ToLearner::Renewed { at: learner.now });
-        learner.hear_leader(ToLearner::Revalidated {
-            session: SESSION,
-            valid: true,
-            after: Zxid::ZERO,
-            notified_upto: None,
-        });
+        learner.hear_leader(revalidated(Zxid::ZERO));
         assert_eq!(learner.clients.connected == [SESSION], connects);
     }
 }
@@ -273,12 +268,7 @@ fn a_client_that_dies_in_its_handshake_does_not_keep_its_session_for_the_whole_b
     learner.run(4000, renew);
     let is_report = |it| matches!(it, &PeerMessage::ToLeader(ToLeader::Touched { .. }));
     assert!(!learner.sent.iter().any(is_report));
-    learner.hear_leader(ToLearner::Revalidated {
-        session: SESSION,
-        valid: true,
-        after: Zxid::ZERO,
-        notified_upto: None,
-    });
+    learner.hear_leader(revalidated(Zxid::ZERO));
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::NotServing)]);
 }
 

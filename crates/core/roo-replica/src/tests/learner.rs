@@ -4,15 +4,6 @@ use super::*;
 
 const SECOND: ConnId = ConnId(2);
 
-fn valid(after: Zxid) -> ToLearner {
-    ToLearner::Revalidated {
-        session: SESSION,
-        valid: true,
-        after,
-        notified_upto: None,
-    }
-}
-
 #[test]
 fn requests_from_before_a_session_was_resumed_block_nothing() {
     let mut learner = Server::following(config());
@@ -24,7 +15,7 @@ fn requests_from_before_a_session_was_resumed_block_nothing() {
         session: SESSION,
     });
     learner.handle(connecting(SECOND, SESSION));
-    learner.hear_leader(valid(Zxid::new(1, 1)));
+    learner.hear_leader(revalidated(Zxid::new(1, 1)));
     learner.commit(1, 1, &refusal());
     assert_eq!(learner.replica.outstanding(), 0);
 }
@@ -84,8 +75,8 @@ fn of_two_simultaneous_connections_of_a_session_the_later_one_stays() {
     let mut learner = Server::following(config());
     learner.handle(connecting(CONN, SESSION));
     learner.handle(connecting(SECOND, SESSION));
-    learner.hear_leader(valid(Zxid::ZERO));
-    learner.hear_leader(valid(Zxid::ZERO));
+    learner.hear_leader(revalidated(Zxid::ZERO));
+    learner.hear_leader(revalidated(Zxid::ZERO));
     assert_eq!(learner.clients.connected, [SESSION, SESSION]);
     assert_eq!(learner.clients.closed, [(CONN, CloseReason::SessionMoved)]);
 }
@@ -188,7 +179,7 @@ fn requests_beyond_the_leaders_limit_are_queued_in_order() {
     assert_eq!(learner.replica.outstanding(), 0);
     learner.request_delete(5);
     assert_eq!(requests(&learner).len(), 5);
-    learner.hear_leader(valid(Zxid::new(1, 3)));
+    learner.hear_leader(revalidated(Zxid::new(1, 3)));
     learner.handle(Event::Disconnected {
         conn: SECOND,
         session: SESSION,

@@ -205,3 +205,24 @@ fn a_follower_that_restarts_serves_what_it_had_committed_before_its_leader() {
     }
     assert_eq!(world.node(a).state_zxid, zxid);
 }
+
+#[test]
+fn a_follower_that_has_applied_an_uncommitted_record_does_not_serve_it() {
+    let (mut world, [leader, a, others @ ..]) = ensemble_of::<5>();
+    let committed = world.node(leader).state_zxid;
+    world.held_disks.extend(others);
+    let zxid = world.propose(leader, "second").unwrap();
+    world.settle();
+    world.crash(a, 0);
+    // This makes the next start apply the record.
+    world.nodes.get_mut(&a).unwrap().disk.snapshot = zxid;
+    world.start(a);
+    assert_eq!(world.node(a).state_zxid, zxid);
+    world.advance(300);
+    assert_eq!(world.zab(a).status().phase, Phase::Following);
+    assert_eq!(world.node(a).state_zxid, committed);
+
+    world.held_disks.clear();
+    world.settle();
+    assert_eq!(world.node(a).state_zxid, zxid);
+}
