@@ -8,7 +8,7 @@ use crate::run::{Verdict, answers, judge, serves};
 use crate::world::World;
 
 const SECOND_US: u64 = 1_000_000;
-/// The time to notice a frozen leader over 400 kB/s: the timeout, a heartbeat, 128 KiB of data, and
+/// The time to notice a frozen leader over 400 kB/s: the timeout, a heartbeat, 256 KiB of data, and
 /// three times the routers' delay.
 const NOTICE_US: u64 = 1_200_000;
 /// The syncs of a failover: up to three to finish the old epoch's writes, two for the records that a
