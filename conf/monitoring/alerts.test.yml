@@ -346,11 +346,9 @@ tests:
         values: '0x10 50x10'
       - series: 'global_sessions{job="rookeeper", instance="zk1"}'
         values: '100x20'
-      - series: 'roo_certificate_days_left{instance="zk1"}'
-        values: '13x90'
-      - series: 'roo_peer_certificate_days_left{instance="zk1"}'
-        values: '80x90'
-      - series: 'roo_peer_certificate_days_left{instance="zk2"}'
+      - series: 'roo_expiration_seconds{instance="zk1", what="the certificate of the client app"}'
+        values: '2550000x90'
+      - series: 'roo_expiration_seconds{instance="zk2", what="the certificate for clients"}'
         values: '0x90'
       - series: 'roo_clock_seconds{instance="zk1"}'
         values: '1+60x20'
@@ -408,16 +406,16 @@ tests:
       - alertname: RooKeeperCertificateExpired
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, instance: zk2}
+          - exp_labels: {severity: critical, instance: zk2, what: the certificate for clients}
             exp_annotations:
-              summary: A certificate of zk2 has expired, or will within a day.
+              summary: On zk2, the certificate for clients has expired, or will within a day.
               runbook: operations/alerts.html#rookeepercertificateexpired
       - alertname: RooKeeperCertificateExpires
         eval_time: 70m
         exp_alerts:
-          - exp_labels: {severity: warning, instance: zk1}
+          - exp_labels: {severity: warning, instance: zk1, what: the certificate of the client app}
             exp_annotations:
-              summary: A certificate of zk1 expires in 13 days.
+              summary: On zk1, the certificate of the client app expires in 29 days.
               runbook: operations/alerts.html#rookeepercertificateexpires
       - alertname: RooKeeperBackupFails
         eval_time: 14m

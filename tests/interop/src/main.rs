@@ -83,8 +83,8 @@ enum Command {
     Exchange(exchange::ExchangeArgs),
     /// Cut the power of emulated devices with ext4 and XFS. Needs root, libfuse3-dev and xfsprogs.
     PowerCuts,
-    /// Follow the book's page on `roo init` on hosts in network namespaces, under load.
-    Hosts,
+    /// Follow the book's pages on `roo init` on hosts in network namespaces, under load.
+    Hosts(hosts::HostsArgs),
     /// Run Kafka brokers with a password or a certificate, and check who owns their nodes.
     Kafka,
     /// Transfer and kill the leader while the clients of other languages write.
@@ -147,7 +147,7 @@ fn run() -> Result<()> {
         Command::EnsembleErrors(arguments) => ensemble_errors::run(&arguments),
         Command::PowerCuts => power_cuts::run(),
         Command::Exchange(arguments) => exchange::run(&arguments),
-        Command::Hosts => hosts::run(),
+        Command::Hosts(arguments) => hosts::run(&arguments),
         Command::Kafka => kafka::run(),
         Command::LeaderChanges(arguments) => leader_changes::run(&arguments),
         Command::Libraries => libraries::run(),

@@ -31,7 +31,7 @@ pub(crate) struct SystemsArgs {
 }
 
 /// A system, and the class in `tests/interop/systems` that runs it.
-struct System {
+pub(crate) struct System {
     class: &'static str,
     /// Groups, artifacts and versions in Maven Central.
     libraries: &'static [(&'static str, &'static str, &'static str)],
@@ -116,7 +116,7 @@ const PATRONI: [&str; 2] = ["patroni[zookeeper]==4.1.5", "psycopg2-binary==2.9.1
 
 /// Options for all processes in Java.
 const OPTIONS: &str = "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
-    -Dlog4j2.level=WARN -Dzookeeper.fips-mode=false -Djava.security.auth.login.config=";
+    -Dlog4j2.level=WARN -Dzookeeper.fips-mode=false";
 
 const JAAS_FILE: &str = "jaas.conf";
 
@@ -198,8 +198,14 @@ fn pom(system: &System) -> String {
     pom.replace("</project>", &versions)
 }
 
+/// The system with this class.
+pub(crate) fn named(class: &str) -> Result<&'static System> {
+    let system = SYSTEMS.iter().find(|it| it.class == class);
+    system.with_context(|| format!("unknown system {class}"))
+}
+
 /// Downloads a system, and returns the command for its class.
-fn program(system: &System) -> Result<Command> {
+pub(crate) fn program(system: &System) -> Result<Command> {
     let mut command = programs::system(system.class, &pom(system))?;
     if system.class == "Patroni" {
         let venv = root().join("target/interop/clients/systems/Patroni/venv");
@@ -272,7 +278,7 @@ fn transfer_to_each_server(cluster: &Cluster, trial: &mut Trial) -> Result<()> {
 }
 
 /// The process of a class in `tests/interop/systems`.
-struct Trial {
+pub(crate) struct Trial {
     name: &'static str,
     process: Process,
     responses: BufReader<ChildStdout>,
@@ -280,12 +286,27 @@ struct Trial {
 
 impl Trial {
     fn start(system: &System, dir: &Path, servers: &[SocketAddr]) -> Result<Self> {
-        let (mut command, jaas) = (program(system)?, dir.join(JAAS_FILE));
+        let jaas = dir.join(JAAS_FILE);
+        let login = format!("java.security.auth.login.config={}", jaas.display());
+        Self::with_properties(system, dir, &hosts(servers), &[&login])
+    }
+
+    /// Starts a system with these Java properties, each as `KEY=VALUE`.
+    pub(crate) fn with_properties(
+        system: &System,
+        dir: &Path,
+        servers: &str,
+        properties: &[&str],
+    ) -> Result<Self> {
+        let mut command = program(system)?;
         command
             .arg(dir)
-            .arg(hosts(servers))
+            .arg(servers)
             // The system's own processes inherit them.
-            .env("JDK_JAVA_OPTIONS", format!("{OPTIONS}{}", jaas.display()))
+            .env(
+                "JDK_JAVA_OPTIONS",
+                [&[OPTIONS], properties].concat().join(" -D"),
+            )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(dir.join("trial.log"))?);
@@ -299,7 +320,7 @@ impl Trial {
     }
 
     /// Sends a command and waits until it has succeeded.
-    fn send(&mut self, command: &str, outcome: &str) -> Result<()> {
+    pub(crate) fn send(&mut self, command: &str, outcome: &str) -> Result<()> {
         let began = Instant::now();
         let commands = self.process.stdin.as_mut();
         writeln!(commands.context("no standard input")?, "{command}")?;

@@ -11,11 +11,11 @@ import org.apache.curator.retry.RetryNTimes;
 /** Two clients with ensemble tracking, one of which holds a lock. Each round is written under another lock. */
 public class Curator extends Trial {
     volatile CuratorFramework holder;
-    CuratorFramework other;
+    volatile CuratorFramework other;
     SharedCount count;
 
     CuratorFramework open() {
-        CuratorFramework client = CuratorFrameworkFactory.newClient(servers, 20_000, 10_000, new RetryNTimes(20, 200));
+        CuratorFramework client = CuratorFrameworkFactory.newClient(servers, Integer.getInteger("trial.sessionTimeoutMs", 20_000), 10_000, new RetryNTimes(20, 200));
         client.start();
         return client;
     }
@@ -28,6 +28,8 @@ public class Curator extends Trial {
         holder = open();
         other = open();
         await("the lock", () -> tryLock(holder));
+        // The next trial needn't wait for the lock then.
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> holder.close()));
         count = new SharedCount(other, "/kept/count", 0);
         count.start();
     }
@@ -65,6 +67,17 @@ public class Curator extends Trial {
     @Override void checkUndisturbed() throws Exception {
         if (tryLock(other)) throw new IllegalStateException("the lock was lost");
         await("a list of three servers", () -> holder.getZookeeperClient().getCurrentConnectionString().split(",").length == 3);
+    }
+
+    @Override List<Long> sessions() throws Exception {
+        if (holder.checkExists().forPath("/leader") == null || tryLock(other)) throw new IllegalStateException("the lock was lost");
+        return List.of(holder.getZookeeperClient().getZooKeeper().getSessionId(), other.getZookeeperClient().getZooKeeper().getSessionId());
+    }
+
+    @Override void restart() throws Exception {
+        holder.close();
+        other.close();
+        start();
     }
 
     @Override void fail() throws Exception {

@@ -13,6 +13,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
+import org.apache.zookeeper.ZooKeeper;
 
 /** Two brokers. Each round is a topic on both. */
 public class Kafka extends Trial {
@@ -29,7 +30,9 @@ public class Kafka extends Trial {
             "log.dirs=" + dir.resolve("messages" + id),
             "zookeeper.connect=" + servers + "/kafka",
             "zookeeper.set.acl=true",
-            "zookeeper.session.timeout.ms=6000",
+            "zookeeper.session.timeout.ms=" + Integer.getInteger("trial.sessionTimeoutMs", 6000),
+            // On a busy machine, a new JVM needs several attempts for its first TLS handshake.
+            "zookeeper.connection.timeout.ms=" + PATIENCE.toMillis(),
             "log.index.size.max.bytes=4096");
         brokers[id] = java("broker" + id, "kafka.Kafka", settings);
     }
@@ -86,6 +89,25 @@ public class Kafka extends Trial {
         for (String entry : entries(number)) await("a message", () -> producer.send(new ProducerRecord<>(KEPT, entry)).get() != null);
         await("two replicas in sync",
             () -> admin.describeTopics(List.of(KEPT)).allTopicNames().get().get(KEPT).partitions().get(0).isr().size() == 2);
+    }
+
+    @Override List<Long> sessions() throws Exception {
+        List<Long> owners = new ArrayList<>();
+        try (ZooKeeper client = new ZooKeeper(servers, 30_000, event -> { })) {
+            for (String id : List.of("0", "1")) {
+                await("broker " + id, () -> owners.add(client.exists("/kafka/brokers/ids/" + id, false).getEphemeralOwner()));
+            }
+        }
+        return owners;
+    }
+
+    @Override void restart() throws Exception {
+        for (int id = 0; id < brokers.length; id++) {
+            brokers[id].destroy();
+            brokers[id].waitFor();
+            startBroker(id);
+            sessions();
+        }
     }
 
     int controller() throws Exception {

@@ -30,6 +30,7 @@ abstract class Trial {
     String servers;
     private final ConcurrentLinkedQueue<Process> processes = new ConcurrentLinkedQueue<>();
     private final ConcurrentSkipListSet<Integer> acknowledged = new ConcurrentSkipListSet<>();
+    private List<Long> knownSessions;
     private int extensions;
     private volatile int round;
     private volatile boolean over;
@@ -49,6 +50,24 @@ abstract class Trial {
     /** Fails if the system has restarted its work since `start`. Not every system can check this. */
     void checkUndisturbed() throws Exception {
         throw new UnsupportedOperationException();
+    }
+
+    /** The ids of the system's sessions. */
+    List<Long> sessions() throws Exception {
+        throw new UnsupportedOperationException();
+    }
+
+    /** Restarts the system's clients as an operator would, so that they read their key stores again. */
+    void restart() throws Exception {
+        throw new UnsupportedOperationException();
+    }
+
+    /** Fails unless the system writes, and has the same sessions as at the last call since `restart`. */
+    private void checkSessions() throws Exception {
+        awaitRound();
+        List<Long> current = sessions();
+        if (knownSessions != null && !knownSessions.equals(current)) throw new IllegalStateException("a session was lost");
+        knownSessions = current;
     }
 
     /** Changes the settings or the schema of `KEPT`, and adds `entries(number)`. The first number is 1. */
@@ -80,6 +99,11 @@ abstract class Trial {
                     case "fail" -> fail();
                     case "extend" -> extendAndCheck();
                     case "undisturbed" -> checkUndisturbed();
+                    case "sessions" -> checkSessions();
+                    case "restart" -> {
+                        restart();
+                        knownSessions = null;
+                    }
                     case "finish" -> {
                         over = true;
                         writer.join(PATIENCE.toMillis());
@@ -103,7 +127,7 @@ abstract class Trial {
     private void writeRounds() {
         for (; !over; round++) {
             try {
-                Thread.sleep(100);
+                Thread.sleep(Integer.getInteger("trial.pauseMs", 100));
                 write("round" + round, entries(round));
                 acknowledged.add(round);
             } catch (Exception e) {

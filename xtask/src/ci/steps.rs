@@ -125,6 +125,7 @@ impl Step {
 /// Apache ZooKeeper itself, from Maven Central.
 const APACHE: &[&Tool] = &[&JAVA, &MAVEN];
 const APACHE_AND_PYTHON: &[&Tool] = &[&JAVA, &MAVEN, &PYTHON];
+const HOSTS: &[&Tool] = &[&JAVA, &MAVEN, &PYTHON, &IPROUTE];
 /// The model checker is a Java program in a Python package.
 const TLC: &[&Tool] = &[&JAVA, &PYTHON];
 
@@ -177,6 +178,9 @@ pub(super) static STEPS: &[Step] = &[
         &JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL, &CURL,
     ]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
+    step("hosts", HOSTS, |_| {
+        interop("hosts", &["--without", "Curator,Kafka"])
+    }),
     step("mixed", APACHE, mixed),
     nightly("api", &[&PYTHON], |_| interop("api", &["--seed", "1"])),
     step("chaos", &[], |tier| {
@@ -209,10 +213,6 @@ pub(super) static STEPS: &[Step] = &[
     }),
     nightly("versions", APACHE, |_| interop("versions", &[])),
     nightly("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
-    // It needs user namespaces, which some systems forbid.
-    nightly("hosts", &[&JAVA, &MAVEN, &PYTHON, &IPROUTE], |_| {
-        interop("hosts", &[])
-    }),
     nightly("kafka", APACHE, |_| interop("kafka", &[])),
     nightly("recipes", APACHE_AND_PYTHON, |_| interop("recipes", &[])),
     step("directories", APACHE, |_| interop("exchange", &[])),
@@ -251,6 +251,7 @@ pub(super) static STEPS: &[Step] = &[
         interop("commands", &[])
     })
     .group(Group::Exclusive),
+    nightly("hosts with systems", HOSTS, |_| interop("hosts", &[])).group(Group::Exclusive),
     nightly("parity", &[&IPROUTE], |_| parity()).group(Group::Exclusive),
 ];
 

@@ -133,7 +133,7 @@ limits, which only log a warning."
     Quota(quota::QuotaArguments),
     /// List or end the sessions of an ensemble.
     Session(administration::SessionArguments),
-    /// Create and check TLS certificates.
+    /// Create, list, renew and revoke TLS certificates.
     Cert(cert::CertArguments),
     /// Print the version of this program.
     Version,
@@ -274,13 +274,13 @@ fn run_parsed(matches: &ArgMatches) -> Result<()> {
         Some(Command::Backup(arguments)) => backup::run(arguments, &global, out),
         Some(Command::Restore(arguments)) => restore::run(*arguments, &global, out),
         Some(Command::Bench(arguments)) => bench::run(arguments, &global),
+        Some(Command::Cert(arguments)) => cert::run(&arguments, &global, out),
         command if global.is_given() => Err(misplaced_options_error(command.is_some())),
         None => print_help(),
         Some(Command::Server(arguments)) => server::run(&arguments),
         Some(Command::Init(arguments)) => setup::init(arguments, out),
-        Some(Command::Join(arguments)) => setup::join(&arguments, out),
+        Some(Command::Join(arguments)) => setup::join(arguments, out),
         Some(Command::Recover(arguments)) => recover::run(arguments, out),
-        Some(Command::Cert(arguments)) => cert::run(&arguments, out),
         Some(Command::Log(arguments)) => files::logs(&arguments),
         Some(Command::Snapshot(arguments)) => files::snapshots(&arguments),
         Some(Command::Encryption(arguments)) => encryption::run(&arguments, out),

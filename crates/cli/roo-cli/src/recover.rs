@@ -6,20 +6,14 @@
 mod ensemble;
 mod stopped;
 
-use std::os::unix::process::CommandExt as _;
-use std::path::Path;
-use std::process::Command;
-
 use clap::Args;
-use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_server::server::recover::is_running;
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal;
-use roo_store::data_dir;
-use rustix::process::geteuid;
 use serde_json::{Value, json};
 
+use crate::server::user::become_server_user;
 use crate::server::{ConfigArguments, read_config, start_failure};
 
 /// Arguments of `roo recover`.
@@ -56,14 +50,6 @@ pub(crate) struct RecoverArguments {
 
 /// Runs the command.
 pub(crate) fn run(arguments: RecoverArguments, out: &mut Output) -> Result<(), Failure> {
-    // This command can discard data, so it doesn't guess which server is meant.
-    let host = HostDir::from_environment();
-    if host.is_complete() && arguments.config.is_missing() {
-        return Err(Failure::usage(format!(
-            "name the server's configuration file; for this host's server, run `roo recover {}`",
-            host.path(CONFIG).display()
-        )));
-    }
     let is_config_named = arguments.config.is_named();
     let config = read_config(arguments.config);
     let config =
@@ -82,29 +68,6 @@ pub(crate) fn run(arguments: RecoverArguments, out: &mut Output) -> Result<(), F
         (false, true) => stopped::rejoin(&config, dialogue),
         (false, false) => stopped::recover(&config, is_config_named, dialogue),
     }
-}
-
-/// If root runs the command, starts it again as the server's user. The server couldn't use files
-/// that belong to root.
-pub(crate) fn become_server_user(dir: &Path) -> Result<(), Failure> {
-    let owner = data_dir::owner(dir).filter(|(user, _)| geteuid().is_root() && *user != 0);
-    let Some((user, group)) = owner else {
-        return Ok(());
-    };
-    let mut arguments = std::env::args_os();
-    let error = match roo_os::process::own_program() {
-        Ok(program) => Command::new(program)
-            .arg0(arguments.next().unwrap_or_default())
-            .args(arguments)
-            .uid(user)
-            .gid(group)
-            .exec(),
-        Err(error) => error,
-    };
-    Err(Failure::failed(format!(
-        "cannot switch to user {user}, who owns {}: {error}; run the command as that user",
-        dir.display()
-    )))
 }
 
 /// Talks to the operator. With `--json`, it prints only one object, at the end.

@@ -5,6 +5,7 @@ mod logging;
 mod signals;
 mod status;
 mod temporary;
+pub(crate) mod user;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -25,10 +26,13 @@ use roo_shell::terminal;
 use roo_telemetry::event_log::EventLog;
 use sd_notify::NotifyState;
 use serde_json::json;
-use signal_hook::consts::SIGPIPE;
+use signal_hook::consts::{SIGHUP, SIGPIPE};
 
 use container::Container;
 use signals::ConfigSource;
+
+/// The file with which `roo init --service` points the systemd unit to its directory.
+pub(crate) const DROP_IN: &str = "/etc/systemd/system/rookeeper.service.d/ensemble.conf";
 
 /// Arguments of `roo server`.
 #[derive(Args, Debug, Default)]
@@ -45,6 +49,8 @@ use signals::ConfigSource;
 A temporary server listens only on 127.0.0.1, doesn't sync its data, and ignores the environment's \
 settings. It accepts commands on stdin that inject faults: see \
 docs/book/src/reference/temporary.md.
+
+On a host of `roo init`, `roo server` alone runs that host's server.
 
 With a port or a file, the server listens on all addresses, as Apache ZooKeeper does. To accept only \
 clients on this machine, add -DclientPortAddress=127.0.0.1.
@@ -136,17 +142,28 @@ pub(crate) struct ConfigArguments {
 
 impl ConfigArguments {
     /// Whether there is a whole configuration, and not just options such as `--data-dir`.
-    pub(crate) const fn is_named(&self) -> bool {
-        self.container || !self.what.is_empty()
+    pub(crate) fn is_named(&self) -> bool {
+        self.container || !self.what.is_empty() || self.host_dir().is_some()
     }
 
-    /// Whether the arguments name neither an existing configuration nor a data directory.
-    pub(crate) fn is_missing(&self) -> bool {
+    /// Whether the arguments name no other server than the one of `roo init`. Advice calls that one's file
+    /// `zoo.cfg`, wherever it is.
+    fn names_no_other(&self) -> bool {
         match self.what.as_slice() {
-            [] => !self.container && self.data_dir.is_none() && self.define.is_empty(),
-            [file] => matches!(Path::new(file).try_exists(), Ok(false)),
+            [] => {
+                self.container
+                    || (self.data_dir.is_none()
+                        && std::env::var_os("ROO_DATA_DIR").is_none()
+                        && !self.define.iter().any(|it| it.contains("dataDir=")))
+            }
+            [file] => file == CONFIG && matches!(Path::new(file).try_exists(), Ok(false)),
             _ => false,
         }
+    }
+
+    /// The directory of `roo init`, if its server is meant.
+    fn host_dir(&self) -> Option<HostDir> {
+        Some(HostDir::from_environment()).filter(|it| self.names_no_other() && it.is_complete())
     }
 }
 
@@ -192,6 +209,9 @@ impl ServerArguments {
 pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     if arguments.temporary {
         return temporary::run(arguments);
+    }
+    if let Some(host) = arguments.config.host_dir() {
+        user::become_server_user(&host.0)?;
     }
     let mut settings = Settings::default();
     if arguments.supervised {
@@ -306,13 +326,17 @@ fn configure(
 ) -> Result<ServerConfig, ConfigError> {
     let variables = || std::env::vars_os().filter(|_| !arguments.supervised);
     settings.java_variables(variables());
-    let host = HostDir::from_environment();
-    if arguments.config.container && host.is_complete() {
-        settings.read_file(&host.path(CONFIG))?;
-    } else if arguments.config.container {
-        Container::from_environment(arguments.is_probe()).configure(settings)?;
-    }
     match arguments.config.what.as_slice() {
+        _ if let Some(host) = arguments.config.host_dir() => {
+            settings.read_file(&host.config_path())?
+        }
+        [] if arguments.config.container => {
+            Container::from_environment(arguments.is_probe()).configure(settings)?
+        }
+        _ if arguments.config.names_no_other() && Path::new(DROP_IN).exists() => {
+            let problem = "this host has a server of `roo init`; use sudo for that one, or --data-dir for another";
+            return Err(ConfigError::at("arguments", problem));
+        }
         [] => {}
         [word] if let Some(problem) = misused_argument_advice(word) => {
             return Err(ConfigError::at(word, problem));
@@ -447,9 +471,17 @@ fn serve(
     }
     temporary::ADMIN.get_or_init(|| Arc::downgrade(server.admin()));
     notify(NotifyState::Ready);
-    signals
+    let signal = signals
         .forever()
         .find(|signal| signals::handle_signal(*signal, server, &mut config_source));
+    if signal == Some(SIGHUP) {
+        running.stop();
+        logging::flush();
+        return Err(Failure::failed(format!(
+            "cannot restart: {}",
+            roo_os::process::restart(&[])
+        )));
+    }
     notify(NotifyState::Stopping);
     signals::exit_on_second_signal(signals);
     running.stop();

@@ -16,23 +16,22 @@ use roo_store::disk::OsDisk;
 use roo_store::file_name::list_logs;
 use rustix::process::geteuid;
 
-use crate::recover::become_server_user;
-use crate::server::{self, ServerArguments};
+use crate::server::user::become_server_user;
+use crate::server::{self, DROP_IN, ServerArguments};
 
 /// The name of the systemd unit, and of its user.
 const SERVICE: &str = "rookeeper";
-const DROP_IN: &str = "/etc/systemd/system/rookeeper.service.d/ensemble.conf";
 
-pub(crate) fn init(arguments: InitArguments, out: &mut Output) -> Result<()> {
+pub(crate) fn init(mut arguments: InitArguments, out: &mut Output) -> Result<()> {
     prepare_process(&arguments.host)?;
-    setup::init(&arguments.host)?;
+    setup::init(&mut arguments)?;
     start(&arguments.host, arguments.token_file, out)
 }
 
-pub(crate) fn join(arguments: &JoinArguments, out: &mut Output) -> Result<()> {
+pub(crate) fn join(mut arguments: JoinArguments, out: &mut Output) -> Result<()> {
     prepare_process(&arguments.host)?;
-    setup::join(arguments)?;
-    if arguments.token.is_some() && !arguments.host.service {
+    setup::join(&mut arguments)?;
+    if arguments.token.is_some() && !arguments.host.service && arguments.host.adopt.is_none() {
         // Every user of this machine can read the arguments of a running server.
         let mut again =
             Command::new(own_program().map_err(Failure::context("cannot find this program"))?);
@@ -48,6 +47,9 @@ pub(crate) fn join(arguments: &JoinArguments, out: &mut Output) -> Result<()> {
 }
 
 fn prepare_process(host: &HostArguments) -> Result<()> {
+    if host.adopt.is_some() {
+        return Ok(());
+    }
     if !host.service {
         become_server_user(&host.dir().0)?;
         // This may start the process again, so it must precede everything else. The server reports a failure.
@@ -88,11 +90,14 @@ fn is_packaged_server_unused() -> bool {
 
 fn start(host: &HostArguments, token_file: Option<PathBuf>, out: &mut Output) -> Result<()> {
     let dir = host.dir();
+    if host.adopt.is_some() {
+        return setup::finish_adoption(&dir, token_file.as_deref(), out);
+    }
     if host.service {
         start_service(&dir)?;
         return setup::finish(&dir, token_file.as_deref(), out);
     }
-    let arguments = ServerArguments::for_file(&dir.path(CONFIG), Vec::new(), out.is_json());
+    let arguments = ServerArguments::for_file(&dir.config_path(), Vec::new(), out.is_json());
     let mut out = Output::new(out.is_json());
     thread::Builder::new()
         .name("roo-setup".into())

@@ -155,7 +155,7 @@ struct ClientRow<'a> {
 
 /// Fetches all pages of a paginated admin command. `split` splits a page into its items and the
 /// cursor for the next page, if there is one.
-async fn all_pages<P: DeserializeOwned, T>(
+pub(crate) async fn all_pages<P: DeserializeOwned, T>(
     link: &ServerLink,
     command: &str,
     split: fn(P) -> (Vec<T>, Option<String>),

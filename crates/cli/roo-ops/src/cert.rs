@@ -1,11 +1,14 @@
 //! `roo cert`: a small public key infrastructure for TLS, for people who have none. Each certificate
 //! is one PEM file that also contains its private key, so that it can be used as a key store by
-//! RooKeeper and Apache ZooKeeper.
+//! RooKeeper and Apache ZooKeeper. On a host of `roo init`, it also manages the ensemble's records.
 
 mod client;
 mod identity;
-mod private_file;
+pub(crate) mod private_file;
+mod records;
 mod renew;
+pub(crate) mod rotate;
+mod signer;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -20,13 +23,16 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use roo_config::ServerConfig;
 use roo_config::parse::Settings;
-use roo_credentials::host_dir::{CA, CA_KEY, CONFIG, HostDir};
+use roo_credentials::host_dir::{CA, CA_KEY, HostDir};
+use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal;
 use roo_tls::pki::{Authority, Validity};
 use roo_tls::{Description, PasswordSource, StoreSettings, TlsSettings, describe};
 use serde_json::json;
+
+use self::signer::{Signer, signing_host};
 
 /// Arguments of `roo cert`.
 #[derive(Args, Debug)]
@@ -35,13 +41,19 @@ use serde_json::json;
   roo cert server zk1 10.0.0.1                for each server
   roo cert client alice                       for each client
   roo cert renew server-zk1.pem               before it expires
-  roo cert check alice.p12 --ca trust.pem     would a server accept it?")]
+  roo cert check alice.p12 --ca trust.pem     would a server accept it?
+
+On a host of `roo init`:
+  roo cert client alice --operator            for a person who administers it
+  roo cert list                               whom it trusts, and until when
+  roo cert revoke alice                       if her files have leaked
+  roo cert save /mnt/safe/ca                  in case all hosts are lost")]
 pub struct CertArguments {
     #[command(subcommand)]
     command: Command,
-    /// Directory of the certificates and keys. If it has no CA, that of `roo init` is used
-    #[arg(long, global = true, value_name = "DIR", default_value = ".")]
-    dir: PathBuf,
+    /// Directory of the certificates and keys. If it has no CA, that of `roo init` is used [default: .]
+    #[arg(long, global = true, value_name = "DIR")]
+    dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -73,6 +85,9 @@ enum Command {
     Client {
         /// Name of the user or program, such as alice or CN=alice,OU=ops
         name: String,
+        /// Make the client a superuser of this ensemble of `roo init`
+        #[arg(long)]
+        operator: bool,
         /// Days until the certificate expires
         #[arg(long, default_value_t = 365, value_parser = days_parser())]
         days: u32,
@@ -83,6 +98,24 @@ enum Command {
     /// certificate must be the one that the file is named after. Servers use a new file without a
     /// restart.
     Renew(renew::RenewArguments),
+    /// List the hosts and the certificates of an ensemble of `roo init`.
+    List(Box<ConnectArguments>),
+    /// Revoke a client's certificates on all servers, and close its connections.
+    Revoke {
+        /// A name from `roo cert list`, or the ID of one certificate
+        name: String,
+        #[command(flatten)]
+        connect: Box<ConnectArguments>,
+    },
+    /// Replace the CA of this host's ensemble without downtime.
+    #[command(subcommand)]
+    Rotate(rotate::Step),
+    /// Save what `roo init --ca` needs if all hosts are lost.
+    Save {
+        /// A new directory, or an earlier copy to update
+        #[arg(value_name = "DIR")]
+        target: PathBuf,
+    },
     /// Show the subject, issuer and expiry date of a certificate.
     Show {
         /// A PEM file with certificates
@@ -122,13 +155,47 @@ fn days_parser() -> RangedI64ValueParser<u32> {
 }
 
 /// Runs a subcommand.
-pub fn run(arguments: &CertArguments, out: &mut Output) -> Result<(), Failure> {
-    let dir = &arguments.dir;
+pub fn run(
+    arguments: &CertArguments,
+    global_options: &ConnectArguments,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let connects = matches!(arguments.command, Command::List(_) | Command::Revoke { .. });
+    if global_options.is_given() && !connects {
+        return Err(Failure::usage(
+            "--server and the other connection options are only for `roo cert list` and `roo cert revoke`",
+        ));
+    }
+    if arguments.dir.is_some()
+        && (connects || matches!(arguments.command, Command::Rotate(_) | Command::Save { .. }))
+    {
+        return Err(Failure::usage(
+            "--dir has no effect on this command; ROO_DIR names the directory of `roo init`",
+        ));
+    }
+    let dir = arguments.dir.as_deref().unwrap_or(Path::new("."));
+    let host = || {
+        Some(HostDir::from_environment())
+            .filter(HostDir::is_complete)
+            .ok_or_else(|| {
+                Failure::usage("run this on a host of `roo init`, as root or as the server's user")
+            })
+    };
     let valid = |days| Validity::days(now(), days);
     match &arguments.command {
         Command::Ca { name, days } => create_authority(dir, name, valid(*days), out)?,
         Command::Server { names, days } => issue_server(dir, names, valid(*days), out)?,
-        Command::Client { name, days } => client::issue(dir, name, valid(*days), out)?,
+        Command::Client {
+            name,
+            operator,
+            days,
+        } => client::issue(dir, name, *operator, valid(*days), out)?,
+        Command::List(connect) => records::list(&connect.clone().merge(global_options), out)?,
+        Command::Revoke { name, connect } => {
+            records::revoke(name, &connect.clone().merge(global_options), out)?
+        }
+        Command::Rotate(step) => rotate::run(step, &host()?, out)?,
+        Command::Save { target } => records::save(&host()?, target, out)?,
         Command::Renew(arguments) => renew::run(dir, arguments, out)?,
         Command::Show { files } => {
             for file in files {
@@ -199,7 +266,14 @@ fn create_dir(dir: &Path) -> Result<()> {
 fn issue_server(dir: &Path, names: &[String], validity: Validity, out: &mut Output) -> Result<()> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let name = names.first().copied().unwrap_or_default();
-    let issued = load_authority(dir)?
+    ensure!(
+        signing_host(dir).is_none(),
+        Failure::usage(
+            "in an ensemble of `roo init`, a server gets its certificate from `roo join`, and renews it itself"
+        )
+    );
+    let issued = Signer::open(dir)?
+        .authority
         .server(&names, validity)
         .map_err(issuance_error)?;
     let file = identity::admit(dir, name, &describe(&issued.certificates)?)?;
@@ -271,7 +345,7 @@ fn check(dir: &Path, arguments: &CheckArguments, out: &mut Output) -> Result<()>
         ..TlsSettings::default()
     };
     let verdict = roo_tls::check(&settings, arguments.host.as_deref(), now());
-    let verdict = verdict.map_err(|error| {
+    let mut verdict = verdict.map_err(|error| {
         let advice = match error.key {
             "keyStore.password" => " (--password-file)",
             "trustStore.password" => " (--ca-password-file)",
@@ -280,12 +354,22 @@ fn check(dir: &Path, arguments: &CheckArguments, out: &mut Output) -> Result<()>
         };
         Failure::usage(format!("{error}{advice}"))
     })?;
+    if arguments.ca.is_none()
+        && arguments.host.is_none()
+        && let Some(host) = signing_host(dir)
+    {
+        let refusal = host
+            .read_registry()?
+            .check_client(&verdict.certificate)
+            .err();
+        verdict.refusal = verdict.refusal.or(refusal.map(|it| it.to_string()));
+    }
     for warning in &verdict.warnings {
         terminal::print_stderr(format!("roo: {warning}"));
     }
     if out.is_json() {
         terminal::print_json(&json!({
-            "file": absolute(&arguments.file), "subject": verdict.subject,
+            "file": absolute(&arguments.file), "subject": verdict.certificate.subject,
             "accepted": verdict.refusal.is_none(),
             "reason": verdict.refusal.as_ref().map(ToString::to_string),
         }))?;
@@ -304,46 +388,18 @@ fn check(dir: &Path, arguments: &CheckArguments, out: &mut Output) -> Result<()>
         ))?,
         None => terminal::print(format_args!(
             "{display_path}: accepted as the client x509:{}",
-            verdict.subject
+            verdict.certificate.subject
         ))?,
     }
     Ok(())
 }
 
-/// Whether the CA of `roo init` signs, because `dir` has no other.
-fn uses_ensemble_ca(dir: &Path, host: &HostDir) -> bool {
-    host.is_complete()
-        && read(&dir.join(CA))
-            .ok()
-            .is_none_or(|own| host.read(CA).is_ok_and(|it| it == own))
-}
-
 /// The configuration of this host's server, if its ensemble's CA signs.
 fn ensemble_config(dir: &Path) -> Option<ServerConfig> {
-    let host = Some(HostDir::from_environment()).filter(|host| uses_ensemble_ca(dir, host))?;
-    let mut settings = Settings::default();
-    settings.read_file(&host.path(CONFIG)).ok()?;
-    settings.config().ok()
-}
-
-/// Reads the authority that `roo cert ca` or `roo init` has created.
-fn load_authority(dir: &Path) -> Result<Authority> {
-    let host = HostDir::from_environment();
-    let dir = if uses_ensemble_ca(dir, &host) {
-        &host.0
-    } else {
-        dir
-    };
-    let (certificate, key) = (dir.join(CA), dir.join(CA_KEY));
-    if let Some(missing) = [&certificate, &key].into_iter().find(|it| !it.exists()) {
-        bail!(Failure::usage(format!(
-            "{} doesn't exist; create a CA with roo cert ca, or name its directory with \
-             --dir",
-            missing.display()
-        )));
-    }
-    let authority = Authority::from_pem(&read(&certificate)?, &read(&key)?);
-    authority.with_context(|| format!("cannot use {} and {}", certificate.display(), key.display()))
+    Settings::of_server(&signing_host(dir)?.config_path())
+        .ok()?
+        .config()
+        .ok()
 }
 
 fn read(file: &Path) -> Result<String> {

@@ -5,6 +5,7 @@
 pub mod leader;
 pub mod members;
 mod options;
+mod plain_port;
 pub mod report;
 mod screen;
 mod state_file;

@@ -10,6 +10,7 @@
 //! - [`ensemble`]: `roo status`, `roo leader`, and servers for development and tests.
 //! - [`console`]: opens the web console with the command line's credentials.
 //! - [`setup`]: `roo init`, `roo join` and `roo token`.
+//! - `registry`: reads and changes whom such an ensemble trusts.
 //! - [`doctor`]: finds problems.
 //! - [`events`], [`undo`]: what has happened, and how to reverse a delete.
 //! - `backup_source`: reads a backup as of a point in time.
@@ -32,6 +33,7 @@ pub mod migrate;
 pub mod ping;
 pub mod pre_stop;
 pub mod quota;
+mod registry;
 pub mod restore;
 pub mod servers;
 pub mod setup;

@@ -4,7 +4,7 @@
 //! Reading order: `new_ensemble`, and `bootstrap` for Kubernetes; `plan` compares a subtree with the
 //! backup, and `subtree` makes the changes.
 
-mod bootstrap;
+pub(crate) mod bootstrap;
 mod new_ensemble;
 mod plan;
 mod subtree;

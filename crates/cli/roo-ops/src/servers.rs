@@ -96,14 +96,18 @@ impl FourLetterClient {
         Self(self.0.with_connect_timeout(timeout))
     }
 
-    const fn is_encrypted(&self) -> bool {
+    pub(crate) const fn is_encrypted(&self) -> bool {
         self.0.tls().is_some()
     }
 
     /// Sends a word to a server, and returns the answer.
     pub async fn ask(&self, address: &str, word: &str) -> Result<String, ProbeError> {
         let answer = four_letter_word(address, word, &self.0).await;
-        answer.map_err(|error| self.probe_error(&error))
+        let answer = answer.map_err(|error| self.probe_error(&error))?;
+        if word == "srvr" && answer.is_empty() && self.is_encrypted() {
+            return Err(ProbeErrorKind::Rejected.error("it closed the connection; its log says whether this client's certificate is revoked"));
+        }
+        Ok(answer)
     }
 
     /// Sends an HTTP request with the same TLS settings and timeout, and returns the status and the body.

@@ -3,6 +3,7 @@
 //!
 //! - [`status`][]: the status of one server
 //! - [`recovery`][]: the part of the status about damaged data
+//! - [`expiration`][]: the part about certificates and revocation lists
 //! - [`waiting`][]: explains an election that is blocked by recovering voters
 //! - [`probe`][]: gets a server's status with four-letter words
 //! - [`health`][]: the health of an ensemble, and the rules that find its problems
@@ -11,6 +12,7 @@
 //! - [`hexadecimal`][]: writes and parses session ids and zxids as hexadecimal strings
 
 pub mod events;
+pub mod expiration;
 pub mod health;
 pub mod hexadecimal;
 pub mod probe;

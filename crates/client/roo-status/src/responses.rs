@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::expiration::Expiration;
+
 /// The response to `client_list`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Clients {
@@ -22,6 +24,9 @@ pub struct Client {
     pub timeout_ms: i32,
     /// The client's identities, as `SCHEME:NAME`, without its address.
     pub users: Vec<String>,
+    /// Whether it has a session on the client port without TLS.
+    #[serde(default)]
+    pub uses_plain_port: bool,
     /// How long it has been connected.
     pub connected_ms: u64,
     /// The time since the client's last packet.
@@ -168,8 +173,24 @@ pub struct Diagnosis {
     /// What is open to callers without credentials, each with its remedy.
     #[serde(default)]
     pub exposures: Vec<String>,
+    /// How to fix `exposures` as a whole.
+    pub exposure_remedy: Option<String>,
+    /// The certificates of clients, and the CAs of `roo init`, that expire soon.
+    #[serde(default)]
+    pub expirations: Vec<Expiration>,
+    #[serde(default)]
+    pub trust_advice: Vec<TrustAdvice>,
     pub open_files: u64,
     pub max_open_files: u64,
+}
+
+/// Unfinished work on the credentials of an ensemble of `roo init`. All servers report the same.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TrustAdvice {
+    /// Otherwise, it's only a note.
+    pub is_warning: bool,
+    pub problem: String,
+    pub remedy: String,
 }
 
 /// A line of the log.

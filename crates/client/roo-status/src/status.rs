@@ -10,6 +10,7 @@ use roo_proto::ids::Zxid;
 use serde::{Deserialize, Serialize};
 
 use super::waiting::Waiting;
+use crate::expiration::Expiration;
 use crate::hexadecimal::zxid;
 use crate::recovery::HealthStatus;
 
@@ -32,6 +33,8 @@ pub struct ServerStatus {
     pub sessions: Option<u64>,
     /// Connections to this server.
     pub connections: Option<u64>,
+    /// Connections with a session on the plain port; `None` unless the server also offers TLS.
+    pub plain_connections: Option<u64>,
     pub outstanding_requests: Option<u64>,
     pub nodes: Option<u64>,
     pub watches: Option<u64>,
@@ -53,10 +56,8 @@ pub struct ServerStatus {
     /// The days until the log disk is full, extrapolated from the last day's growth.
     pub disk_days: Option<u64>,
     pub tree_memory: Option<TreeMemory>,
-    /// The remaining validity of the client port's certificate.
-    pub client_certificate_ms: Option<u64>,
-    /// The remaining validity of the peer port's certificate.
-    pub peer_certificate_ms: Option<u64>,
+    /// What expires in the server's own files. It names no clients, because the status needs no login.
+    pub expirations: Vec<Expiration>,
     /// `None` if the server runs no continuous backup.
     pub backup: Option<BackupStatus>,
     /// `None` for Apache's servers.

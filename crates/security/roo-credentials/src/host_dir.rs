@@ -4,32 +4,43 @@
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use roo_tls::describe;
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::{Authority, HostKey, Request, Usage, Validity};
 use tempfile::NamedTempFile;
 
+use crate::hash;
+use crate::registry::{Ca, Registry};
+
 /// The server's configuration. It's written last, so the other files are complete if it exists.
+/// After `--adopt`, it's a link to the file that the server has always had.
 pub const CONFIG: &str = "zoo.cfg";
 /// The settings with which `roo` connects as the operator.
 pub const CLIENT_CONFIG: &str = "client.cfg";
 /// The server's data directory.
 pub const DATA: &str = "data";
-/// The CA's certificate.
+/// The certificates of the trusted CAs.
 pub const CA: &str = "ca.pem";
-/// The CA's private key.
+/// The private key of the oldest trusted CA. Those of its successors are in `ca-key-ID.pem`.
 pub const CA_KEY: &str = "ca-key.pem";
-/// The server's key and certificate.
+/// The host's copy of the [`Registry`]: a line with its hash, and one with JSON.
+pub const REGISTRY: &str = "credentials";
+/// The key by which the ensemble knows this host.
+pub const HOST_KEY: &str = "host-key.pem";
+/// That key, and the server's certificate.
 pub const SERVER: &str = "server.pem";
-/// The operator's key and certificate.
+/// That key, and the certificate with which `roo` logs in on this host.
 pub const OPERATOR: &str = "operator.pem";
+/// In a directory from `roo cert save`: the ensemble's [`crate::join::SharedSettings`].
+pub const SAVED_SETTINGS: &str = "settings.json";
 /// The shared secret between servers.
 pub const SECRET: &str = "roo.secret";
-/// The name for which `roo cert client` issues [`OPERATOR_SUBJECT`].
+/// On a host, `roo` logs in as `CN=operator@HOST`.
 pub const OPERATOR_NAME: &str = "operator";
-/// The subject of the operator's certificate, who is the superuser.
+/// The superuser in the `zoo.cfg` of a directory from 0.4.0.
 pub const OPERATOR_SUBJECT: &str = "CN=operator";
 
 /// The directory that the systemd unit may write.
@@ -66,6 +77,13 @@ impl HostDir {
         self.0.join(name)
     }
 
+    /// The real path of the server's configuration.
+    #[must_use]
+    pub fn config_path(&self) -> PathBuf {
+        self.0
+            .join(fs::read_link(self.path(CONFIG)).unwrap_or_else(|_| CONFIG.into()))
+    }
+
     /// Whether `roo init` or `roo join` has written all files.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -80,7 +98,7 @@ impl HostDir {
         fs::read_to_string(self.path(name)).map_err(|error| self.error("read", name, &error))
     }
 
-    /// Replaces a file atomically and durably. Only its owner can read it.
+    /// Replaces a file atomically and durably. Only the directory's owner can read it.
     ///
     /// # Errors
     /// With a message that names the file.
@@ -88,6 +106,10 @@ impl HostDir {
         let write = || {
             let mut file = NamedTempFile::new_in(&self.0)?;
             file.write_all(text.as_bytes())?;
+            if rustix::process::geteuid().is_root() {
+                let dir = fs::metadata(&self.0)?;
+                fchown(&file, Some(dir.uid()), Some(dir.gid()))?;
+            }
             file.as_file().sync_all()?;
             file.persist(self.path(name))?;
             File::open(&self.0)?.sync_all()
@@ -102,95 +124,167 @@ impl HostDir {
         ))
     }
 
-    fn authority(&self) -> io::Result<Authority> {
-        Authority::from_pem(&self.read(CA)?, &self.read(CA_KEY)?)
-            .map_err(|error| self.error("use", CA_KEY, &error))
+    fn write_if_changed(&self, name: &str, text: &str) -> io::Result<()> {
+        if self.read(name).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        self.write(name, text)
     }
 
-    /// Issues the operator's certificate, and the server's for `names`.
+    /// Reads the private key in a file.
     ///
     /// # Errors
-    /// If a file can't be read or written, or the CA's files don't belong together.
-    pub fn issue(&self, names: &[String], expiry: SystemTime) -> io::Result<()> {
-        let authority = self.authority()?;
-        // Beginning with the CA keeps a certificate valid even if this host's clock is ahead.
-        let from = describe(authority.certificate())
-            .map_err(|error| self.error("use", CA, &error))?
-            .valid
-            .from;
-        let validity = Validity { from, to: expiry };
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        // The server's comes last, because it decides when both are renewed.
-        for (name, issued) in [
-            (OPERATOR, authority.client(OPERATOR_SUBJECT, validity)),
-            (SERVER, authority.server(&names, validity)),
-        ] {
-            self.write(
-                name,
-                &issued
-                    .map_err(|error| self.error("issue", name, &error))?
-                    .key_store(),
-            )?;
+    /// With a message that names the file.
+    pub fn read_key(&self, name: &str) -> io::Result<HostKey> {
+        HostKey::from_pem(&self.read(name)?).map_err(|error| self.error("use", name, &error))
+    }
+
+    /// Reads [`REGISTRY`].
+    ///
+    /// # Errors
+    /// If it's missing or damaged. Starting without it would forget revocations.
+    pub fn read_registry(&self) -> io::Result<Registry> {
+        let text = self.read(REGISTRY);
+        let text =
+            text.map_err(|error| io::Error::other(format!("{error}; every member has a copy")))?;
+        let intact = text
+            .trim_end()
+            .split_once('\n')
+            .filter(|(sum, json)| *sum == hash(json));
+        let registry = intact.and_then(|(_, json)| serde_json::from_str(json).ok());
+        registry
+            .ok_or_else(|| self.error("use", REGISTRY, &"it's damaged; every member has a copy"))
+    }
+
+    /// Writes [`REGISTRY`] and [`CA`], and overwrites the keys of retired CAs.
+    ///
+    /// # Errors
+    /// With a message that names the file.
+    pub fn write_registry(&self, registry: &Registry) -> io::Result<()> {
+        let json = registry.to_json();
+        self.write_if_changed(REGISTRY, &format!("{}\n{json}\n", hash(&json)))?;
+        self.write_if_changed(CA, &registry.ca_bundle())?;
+        let retired = registry
+            .cas
+            .iter()
+            .filter(|(_, it)| it.is_retired)
+            .map(|(id, _)| id.as_str());
+        for id in retired.chain(registry.trusted_cas().first().map(|it| it.0)) {
+            let file = self.path(&ca_key_file(id));
+            if file.exists() {
+                fs::rename(file, self.path(CA_KEY))
+                    .map_err(|error| self.error("write", CA_KEY, &error))?;
+            }
         }
         Ok(())
     }
 
-    /// Renews both certificates if less than half of `lifetime` is left, and returns whether it has.
+    /// A CA with its key.
     ///
     /// # Errors
-    /// Like [`Self::issue`], and if the server's file isn't one that the CA has issued for a server.
-    pub fn renew(&self, now: SystemTime, lifetime: Duration) -> io::Result<bool> {
-        let key_store = self.read(SERVER)?;
-        let current = describe(&key_store).map_err(|error| self.error("use", SERVER, &error))?;
-        if current.valid.to >= now + lifetime / 2 {
-            return Ok(false);
-        }
-        let refuse = |reason: &dyn Display| {
-            let advice = "replace it with a file from `roo cert server` for this host's names";
-            self.error("renew", SERVER, &format_args!("{reason}; {advice}"))
+    /// If this host doesn't have the key.
+    pub fn authority(&self, (id, ca): (&str, &Ca)) -> io::Result<Authority> {
+        let open = |name: &str| {
+            Authority::from_pem(&ca.certificates, &self.read(name)?)
+                .map_err(|error| self.error("use", name, &error))
         };
-        let verified = self.authority()?.verify(&key_store);
-        let verified = verified.map_err(|error| refuse(&error))?;
-        let current = verified.description();
-        if !current.is_for_servers {
-            return Err(refuse(&"it belongs to a client"));
+        open(&ca_key_file(id)).or_else(|_| open(CA_KEY))
+    }
+
+    /// The private keys of the trusted CAs, as far as this host has them.
+    #[must_use]
+    pub fn ca_keys(&self, registry: &Registry) -> Vec<String> {
+        let authorities = registry
+            .trusted_cas()
+            .into_iter()
+            .flat_map(|it| self.authority(it));
+        authorities.map(|it| it.key()).collect()
+    }
+
+    /// Stores those of `keys` that belong to a trusted CA.
+    ///
+    /// # Errors
+    /// With a message that names the file.
+    pub fn write_ca_keys(&self, registry: &Registry, keys: &[String]) -> io::Result<()> {
+        for (id, ca) in registry.trusted_cas() {
+            if let Some(key) = keys
+                .iter()
+                .find(|key| Authority::from_pem(&ca.certificates, key).is_ok())
+                && self.authority((id, ca)).is_err()
+            {
+                self.write(&ca_key_file(id), key)?;
+            }
         }
-        self.issue(&current.names, now + lifetime)?;
-        Ok(true)
+        Ok(())
+    }
+
+    /// Issues this host's certificates if less than half of `lifetime` is left, or if they don't have the
+    /// right key, CA or names. Nothing in the old files is trusted. `addresses` are more names for the server.
+    ///
+    /// # Errors
+    /// If a file can't be read or written.
+    pub fn renew(
+        &self,
+        registry: &Registry,
+        key: &HostKey,
+        addresses: &[&str],
+        now: SystemTime,
+        lifetime: Duration,
+    ) -> io::Result<()> {
+        let (Some(host), Some(&ca)) = (
+            registry.hosts.get(&key.id()),
+            registry.trusted_cas().first(),
+        ) else {
+            return Err(self.error("use", REGISTRY, &"it lacks this host or its CA"));
+        };
+        self.write_if_changed(HOST_KEY, &key.to_pem())?;
+        let authority = self.authority(ca)?;
+        // Beginning with the CA keeps a certificate valid even if this host's clock is ahead.
+        let from = describe(authority.certificate())
+            .map_err(io::Error::other)?
+            .valid
+            .from;
+        let validity = Validity {
+            from,
+            to: now + lifetime,
+        };
+        let mut names = Vec::from_iter(host.names.iter().map(String::as_str));
+        names.extend(addresses.iter().chain(&["localhost", "127.0.0.1", "::1"]));
+        names.sort_unstable();
+        names.dedup();
+        let operator = format!("{OPERATOR_NAME}@{}", host.name());
+        for (file, subject, names, usage) in [
+            (OPERATOR, &*operator, &[][..], Usage::Client),
+            (SERVER, host.name(), &names[..], Usage::Server),
+        ] {
+            let issued = authority.certify(
+                &Request {
+                    subject,
+                    names,
+                    usage,
+                    validity,
+                },
+                key,
+            );
+            let issued = issued.map_err(|error| self.error("issue", file, &error))?;
+            let new = describe(&issued.certificates).map_err(io::Error::other)?;
+            let old = self
+                .read(file)
+                .ok()
+                .and_then(|it| authority.verify(&it).ok());
+            let is_current = old.is_some_and(|old| {
+                let old = old.description();
+                (&old.key_id, &old.subject, &old.names) == (&new.key_id, &new.subject, &new.names)
+                    && (now + lifetime / 2..now + 2 * lifetime).contains(&old.valid.to)
+            });
+            if !is_current {
+                self.write(file, &issued.key_store())?;
+            }
+        }
+        Ok(())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::time::UNIX_EPOCH;
-
-    use super::*;
-
-    #[test]
-    fn a_server_only_renews_a_servers_certificate_from_its_own_ca() {
-        const YEAR: Duration = Duration::from_secs(365 * 86_400);
-        let (old, now) = (Validity::days(UNIX_EPOCH + YEAR, 1), UNIX_EPOCH + 2 * YEAR);
-        let [ca, namesake] = [(); 2].map(|()| Authority::create("CA", old).unwrap());
-        let temporary = tempfile::tempdir().unwrap();
-        let dir = HostDir(temporary.path().into());
-        dir.write(CA, ca.certificate()).unwrap();
-        dir.write(CA_KEY, &ca.key()).unwrap();
-        let [own, forged] = [&ca, &namesake].map(|it| it.server(&["zk1"], old).unwrap());
-        for (text, reason) in [
-            (forged.key_store(), "didn't issue"),
-            (forged.key + &own.certificates, "doesn't match"),
-            (ca.client("app", old).unwrap().key_store(), "to a client"),
-        ] {
-            dir.write(SERVER, &text).unwrap();
-            let error = dir.renew(now, YEAR).unwrap_err().to_string();
-            assert!(error.contains(reason), "{error}");
-            assert_eq!(dir.read(SERVER).unwrap(), text);
-            assert!(!dir.path(OPERATOR).exists());
-        }
-        dir.write(SERVER, &own.key_store()).unwrap();
-        assert!(dir.renew(now, YEAR).unwrap());
-        let renewed = describe(&dir.read(SERVER).unwrap()).unwrap();
-        assert_eq!(renewed.names, ["zk1"]);
-        assert!(!dir.renew(now, YEAR).unwrap());
-    }
+fn ca_key_file(id: &str) -> String {
+    format!("ca-key-{}.pem", id.replace('/', "_"))
 }

@@ -1,38 +1,31 @@
-//! How a host joins an ensemble of `roo init`. It talks to a member's join port:
+//! How a host joins an ensemble of `roo init`. It connects to a member's join port, with TLS that only
+//! trusts the host keys in the [`Token`]. `POST /join` then exchanges a [`JoinRequest`] for a [`Grant`].
 //!
-//! 1. `GET /ca`, without TLS, returns the CA's certificate, which must have the hash in the [`Token`].
-//! 2. `POST /join`, with TLS that trusts only this CA, exchanges a [`JoinRequest`] for a [`Grant`].
-//!
-//! The member counts the use in the replicated [`Registry`] before it responds.
+//! Before it responds, the member counts the use in [`Tokens`], and records the host in the [`Registry`].
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
-/// The node with the [`Registry`] as JSON. Only superusers can create or delete its parent's children.
-pub const REGISTRY_PATH: &str = "/zookeeper/config/join";
+use crate::hash;
+use crate::registry::{Host, Registry};
+
+/// The node with the [`Tokens`] as JSON.
+pub const TOKENS_PATH: &str = "/zookeeper/config/join";
+
 /// The highest id that fits into session ids.
 const MAX_SERVER_ID: i64 = 254;
 
-/// The SHA-256 of a CA's PEM file, or of a token's secret.
-#[must_use]
-pub fn hash(text: &str) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
-}
-
-/// A join token: `roo.ID.SECRET.CA_HASH@HOST:PORT,...`.
+/// A join token: `roo.ID.SECRET.KEY.KEY...@HOST:PORT,...`.
 #[derive(Clone)]
 pub struct Token {
     /// The number for `roo token revoke`.
     pub id: u32,
     pub secret: String,
-    /// See [`hash`].
-    pub ca_hash: String,
+    /// The ids of the members' keys.
+    pub keys: Vec<String>,
     /// The members' join ports.
     pub servers: Vec<String>,
 }
@@ -44,7 +37,7 @@ impl fmt::Display for Token {
             "roo.{}.{}.{}@{}",
             self.id,
             self.secret,
-            self.ca_hash,
+            self.keys.join("."),
             self.servers.join(",")
         )
     }
@@ -57,13 +50,13 @@ impl FromStr for Token {
         const INVALID: &str =
             "the join token is incomplete or malformed; `roo token create` on a member prints one";
         let (head, servers) = text.trim().split_once('@').ok_or(INVALID)?;
-        let ["roo", id, secret, ca_hash] = Vec::from_iter(head.split('.'))[..] else {
+        let ["roo", id, secret, keys] = Vec::from_iter(head.splitn(4, '.'))[..] else {
             return Err(INVALID);
         };
         Ok(Self {
             id: id.parse().map_err(|_| INVALID)?,
             secret: secret.into(),
-            ca_hash: ca_hash.into(),
+            keys: keys.split('.').map(str::to_owned).collect(),
             servers: servers.split(',').map(str::to_owned).collect(),
         })
     }
@@ -75,34 +68,84 @@ pub struct JoinRequest {
     /// [`Token::id`].
     pub token: u32,
     pub secret: String,
-    /// Random, and the same when a host repeats its request, which then doesn't count again.
-    pub nonce: String,
-    /// Where the others reach the host. It listens there while it waits for the response.
-    pub host: String,
+    /// The host's key, in PEM. A repeated request with the same key doesn't count again.
+    pub public_key: String,
+    /// The others reach the host by the first name. It listens there while it waits for the response.
+    pub names: Vec<String>,
     pub peer_port: u16,
+    pub join_port: u16,
+    /// The id of the member that already runs on the host.
+    pub adopt: Option<i64>,
     /// The id of the member that it replaces.
     pub replace: Option<i64>,
 }
 
+impl JoinRequest {
+    /// The record of this host as server `id`, without an endorsement.
+    #[must_use]
+    pub fn host(&self, id: i64) -> Host {
+        Host {
+            id,
+            names: self.names.clone(),
+            join_port: self.join_port,
+            member_in: self.adopt.map(|_| 0),
+            ..Host::default()
+        }
+    }
+}
+
 /// What a new member needs.
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 pub struct Grant {
     /// Its server id.
     pub id: i64,
-    /// The CA's certificate and key, in PEM.
-    pub ca: String,
-    pub ca_key: String,
-    /// The shared secret between servers.
-    pub secret: String,
+    pub registry: Registry,
+    /// The private keys of the trusted CAs, in PEM.
+    pub ca_keys: Vec<String>,
+    /// The shared secret between servers. An adopted ensemble may have none.
+    pub secret: Option<String>,
     /// The other members' `server.N` values, by their ids.
     pub members: BTreeMap<i64, String>,
-    /// The responding member's port without TLS.
-    pub plain_port: Option<u16>,
+    pub settings: SharedSettings,
+}
+
+/// A member's settings, without those that belong to its host.
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub struct SharedSettings {
+    /// The member's `pki.dir`, which the new host replaces by its own in all values.
+    pub dir: String,
+    pub values: BTreeMap<String, String>,
+    /// The revocation lists that the values name, by their paths.
+    pub crls: BTreeMap<String, Vec<u8>>,
+}
+
+impl SharedSettings {
+    /// Reads the current revocation lists.
+    #[must_use]
+    pub fn with_crls(mut self) -> Self {
+        let paths = self
+            .values
+            .get("ssl.crl.files")
+            .into_iter()
+            .flat_map(|it| it.split(','))
+            .map(str::trim);
+        self.crls = paths
+            .filter_map(|path| Some((path.to_owned(), std::fs::read(path).ok()?)))
+            .collect();
+        self
+    }
+}
+
+/// Hides the values, which may be passwords.
+impl fmt::Debug for SharedSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.values.keys()).finish()
+    }
 }
 
 /// The tokens of an ensemble.
 #[derive(Debug, Default, Deserialize, Serialize)]
-pub struct Registry {
+pub struct Tokens {
     /// By their ids.
     pub tokens: BTreeMap<u32, TokenEntry>,
     last_token: u32,
@@ -112,24 +155,35 @@ pub struct Registry {
 /// What the ensemble knows about a token.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct TokenEntry {
+    /// The hash of the secret and of [`Registry::token_key`], without which nobody can forge an entry.
     secret_hash: String,
+    /// The hash of that key alone.
+    #[serde(default)]
+    key_hash: String,
     /// In ms since 1970.
     pub expires_at: i64,
     /// How many hosts may join with it.
     pub uses: usize,
-    /// The ids that it has granted, by the hash of the host's nonce.
+    /// The ids that it has granted, by the hash of the host's key.
     pub granted: BTreeMap<String, i64>,
 }
 
-impl Registry {
-    /// Adds a token and returns its id. Forgets the expired ones. Times are in ms since 1970.
-    pub fn add(&mut self, secret: &str, uses: usize, now: i64, expires_at: i64) -> u32 {
-        self.tokens.retain(|_, it| it.expires_at > now);
+impl Tokens {
+    /// Forgets the tokens that are no longer valid at `now`, in ms since 1970.
+    pub fn prune(&mut self, registry: &Registry, now: i64) {
+        let key_hash = hash(&registry.token_key());
+        self.tokens
+            .retain(|_, it| it.expires_at > now && it.key_hash == key_hash);
+    }
+
+    /// Adds a token and returns its id.
+    pub fn add(&mut self, registry: &Registry, secret: &str, uses: usize, expires_at: i64) -> u32 {
         self.last_token = self.last_token.wrapping_add(1);
         self.tokens.insert(
             self.last_token,
             TokenEntry {
-                secret_hash: hash(secret),
+                secret_hash: hash(&(registry.token_key() + secret)),
+                key_hash: hash(&registry.token_key()),
                 expires_at,
                 uses,
                 granted: BTreeMap::new(),
@@ -145,6 +199,7 @@ impl Registry {
     /// With the reason why the token isn't valid at `now`, in ms since 1970.
     pub fn redeem(
         &mut self,
+        registry: &Registry,
         request: &JoinRequest,
         members: &[i64],
         now: i64,
@@ -152,54 +207,40 @@ impl Registry {
         let entry = self
             .tokens
             .get_mut(&request.token)
-            .filter(|it| it.secret_hash == hash(&request.secret));
-        let entry = entry.ok_or("the token is wrong, revoked or expired")?;
+            .filter(|it| it.secret_hash == hash(&(registry.token_key() + &request.secret)));
+        let entry = entry.ok_or("the token is wrong, revoked or expired, or a host or an operator was removed since its creation")?;
         if entry.expires_at <= now {
             return Err("the token has expired");
         }
-        let earlier = entry.granted.get(&hash(&request.nonce));
-        if let Some(id) = earlier.filter(|id| !members.contains(id)) {
-            return Ok(*id);
-        }
-        if earlier.is_some() || entry.granted.len() >= entry.uses {
+        let (key, is_used_up) = (hash(&request.public_key), entry.granted.len() >= entry.uses);
+        if is_used_up && !entry.granted.contains_key(&key) {
             return Err("the token has no uses left");
         }
-        // `roo init` has taken the first id.
-        let mut ids =
-            (self.last_server.clamp(1, MAX_SERVER_ID) + 1..=MAX_SERVER_ID).chain(1..=MAX_SERVER_ID);
-        self.last_server = ids
-            .find(|id| !members.contains(id))
-            .ok_or("no server id is free")?;
-        entry.granted.insert(hash(&request.nonce), self.last_server);
-        Ok(self.last_server)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_admits_its_number_of_hosts_until_it_expires() {
-        let mut registry = Registry::default();
-        let token = registry.add("right", 2, 0, 100);
-        let mut redeem = |secret: &str, nonce: &str, members: &[i64], now| {
-            let request = JoinRequest {
-                token,
-                secret: secret.into(),
-                nonce: nonce.into(),
-                host: "h".into(),
-                peer_port: 1,
-                replace: None,
-            };
-            registry.redeem(&request, members, now).ok()
+        let earlier =
+            roo_tls::pki::key_id(&request.public_key).and_then(|it| registry.hosts.get(&it));
+        let id = if let Some(id) = request.adopt.or(earlier.map(|it| it.id)) {
+            id
+        } else {
+            let known = registry.trusted_hosts().map(|(_, it)| it.id);
+            let taken = Vec::from_iter(known.chain(members.iter().copied()));
+            let last = registry
+                .hosts
+                .values()
+                .map(|it| it.id)
+                .max()
+                .unwrap_or(1)
+                .max(self.last_server);
+            let mut ids =
+                (last.clamp(1, MAX_SERVER_ID) + 1..=MAX_SERVER_ID).chain(1..=MAX_SERVER_ID);
+            self.last_server = ids
+                .find(|id| !taken.contains(id))
+                .ok_or("no server id is free")?;
+            self.last_server
         };
-        assert_eq!(redeem("wrong", "a", &[1], 0), None);
-        assert_eq!(
-            ["a", "a", "b", "c", "a"].map(|it| redeem("right", it, &[1], 99)),
-            [Some(2), Some(2), Some(3), None, Some(2)]
-        );
-        assert_eq!(redeem("right", "a", &[1, 2], 99), None);
-        assert_eq!(redeem("right", "b", &[1], 100), None);
+        if request.adopt.is_none() && members.contains(&id) {
+            return Err("a member already has this host's key");
+        }
+        entry.granted.insert(key, id);
+        Ok(id)
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! - [`admin_token`][]: lets users who can read a server's data directory run its admin commands
 //! - [`host_dir`][]: the files that `roo init` and `roo join` create, and the renewal of certificates
+//! - [`registry`][]: whom such an ensemble trusts; [`trust_store`][]: a running server's copy of that
 //! - [`join`][]: tokens and messages with which a host joins
 //! - [`peer_secret`] and [`peer_tls`]: how servers authenticate each other
 
@@ -10,12 +11,15 @@ pub mod host_dir;
 pub mod join;
 pub mod peer_secret;
 pub mod peer_tls;
+pub mod registry;
+pub mod trust_store;
 
 use std::io;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ctutils::CtEq as _;
+use sha2::{Digest as _, Sha256};
 
 /// Generates 144 random bits, as 24 characters that are safe in URLs and shells.
 ///
@@ -31,4 +35,10 @@ pub fn random_text() -> io::Result<String> {
 #[must_use]
 pub fn is_same_secret(one: &str, other: &str) -> bool {
     one.as_bytes().ct_eq(other.as_bytes()).to_bool()
+}
+
+/// The SHA-256 of a text, in characters that are safe in URLs and shells.
+#[must_use]
+pub fn hash(text: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text))
 }

@@ -45,11 +45,6 @@ pub(crate) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     certificate.is_ca() && may_sign
 }
 
-/// The moment after which the certificate is no longer valid.
-pub(crate) fn expires_at(certificate: &X509Certificate<'_>) -> SystemTime {
-    to_system_time(certificate.validity().not_after)
-}
-
 pub(crate) fn to_system_time(time: ASN1Time) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(u64::try_from(time.timestamp()).unwrap_or(0))
 }

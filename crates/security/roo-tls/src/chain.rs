@@ -8,12 +8,13 @@ use webpki::{EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder
 use x509_parser::certificate::X509Certificate;
 
 use crate::certificate::{check_validity, parse};
+use crate::describe::fingerprint;
 use crate::identity::MAX_CHAIN;
 use crate::normalize::{
     NormalizedCertificate, OriginalVerifier, Position, normalize, verified_original,
 };
 use crate::refusal::{RefusedChain, custom_error, key_problem};
-use crate::settings::Side;
+use crate::settings::{Pinning, Side};
 use crate::subtrees::{self, Subtrees};
 use crate::trust::{Algorithms, Trust};
 use crate::{policies, pss};
@@ -31,6 +32,13 @@ pub(crate) fn verify(
         && let Some(problem) = key_problem(&parsed, algorithms)
     {
         return Err(custom_error(format!("it has {problem}")));
+    }
+    match &trust.pinning {
+        Some(Pinning::Keys(keys)) if !keys.contains(&fingerprint(parsed.public_key().raw)) => {
+            return Err(custom_error("its key isn't the expected one"));
+        }
+        Some(_) => return Ok(()),
+        None => {}
     }
     if trust.pinned.iter().any(|pinned| pinned == leaf) {
         return check_validity(&parsed, now);

@@ -6,6 +6,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::certificate::{is_authority, parse};
+use crate::describe::Description;
 use crate::error::{TlsError, Warning};
 use crate::files::Files;
 use crate::names::names;
@@ -18,8 +19,7 @@ use crate::{chain, pss, store};
 /// Whether a TLS handshake would accept a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
-    /// The certificate's subject, in the form that ACLs use.
-    pub subject: String,
+    pub certificate: Description,
     /// Why it would be refused; `None` if it would be accepted.
     pub refusal: Option<String>,
     /// Warnings about the trust store.
@@ -60,7 +60,7 @@ pub fn check(
         (Ok(()), _) => None,
     };
     Ok(CheckResult {
-        subject: subject(leaf)?,
+        certificate: Description::from_der(leaf)?,
         refusal,
         warnings,
     })

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 
 use crate::error::{TlsError, Warning};
@@ -35,6 +34,8 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
     let identity = key_store.map(|store| identity::load(store, &provider));
     let identity = identity.transpose()?;
     let trust = Trust::load(settings, files, &mut warnings)?;
+    let own = identity.iter().flat_map(|it| &it.items);
+    let items = own.chain(&trust.items).cloned().collect();
     if settings.allows_reverse_lookup && settings.checks_server_names {
         // Compat: C-166 no reverse DNS lookups: the owner of an address can make them return any
         // name.
@@ -48,7 +49,6 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
         .map_err(|error| TlsError::new("enabledProtocols", error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let expiry = identity.as_ref().map(|identity| identity.expiry);
     let certificate = identity
         .as_ref()
         .and_then(|it| it.key.cert.first().cloned());
@@ -62,10 +62,10 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
                 let text = "the certificate isn't valid for clients, so servers that ask for one \
                             will refuse it; name one with the extended key usage clientAuth in \
                             the setting client.keyStore.location with the same prefix";
-                warnings.push(Warning::new(identity.expiry.key, text));
+                warnings.push(Warning::new(identity.setting, text));
             }
-            warnings.extend(identity.warnings);
-            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)))
+            warnings.extend_from_slice(&identity.warnings);
+            builder.with_client_cert_resolver(identity.resolver(&settings.endorsements))
         }
         None => builder.with_no_client_auth(),
     };
@@ -75,7 +75,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
         config,
         client_verifier: None,
         certificate,
-        expiry,
+        items,
         warnings,
     })
 }

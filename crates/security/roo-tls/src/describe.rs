@@ -1,5 +1,6 @@
 //! Extracts a summary of a certificate for display: subject, issuer, names and validity.
 
+use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
@@ -25,6 +26,10 @@ pub struct Description {
     /// Whether servers may use it, and not only clients.
     pub is_for_servers: bool,
     pub valid: Validity,
+    /// A hash of the signed content, in 32 hexadecimal digits.
+    pub fingerprint: String,
+    /// Such a hash of the public key.
+    pub key_id: String,
 }
 
 /// Describes the first certificate in the text of a PEM file.
@@ -36,12 +41,24 @@ pub fn describe(text: &str) -> Result<Description, TlsError> {
         .iter()
         .find(|section| section.tag() == "CERTIFICATE")
         .ok_or_else(|| error("it contains no certificate in PEM".into()))?;
-    let der = first.contents().into();
-    let parsed = parse(&der).map_err(error)?;
-    Ok(Description::of(&parsed))
+    Description::from_der(&first.contents().into())
+}
+
+/// The first half of a SHA-256, in hexadecimal.
+pub(crate) fn fingerprint(bytes: &[u8]) -> String {
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes);
+    let half = hash.as_ref().first_chunk().copied().unwrap_or_default();
+    format!("{:032x}", u128::from_be_bytes(half))
 }
 
 impl Description {
+    /// Describes a certificate from a handshake.
+    pub fn from_der(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
+        let parsed =
+            parse(certificate).map_err(|problem| TlsError::new("keyStore.location", problem))?;
+        Ok(Self::of(&parsed))
+    }
+
     pub(crate) fn of(parsed: &X509Certificate<'_>) -> Self {
         let alternatives = parsed.subject_alternative_name().ok().flatten();
         let names = alternatives
@@ -57,6 +74,8 @@ impl Description {
             common_name: common_name(parsed).map(str::to_owned),
             issuer: write_name(parsed.issuer()),
             names: names.collect(),
+            fingerprint: fingerprint(parsed.tbs_certificate.as_ref()),
+            key_id: fingerprint(parsed.public_key().raw),
             is_authority: parsed.is_ca(),
             is_for_servers: is_usable_by(parsed, Side::Server),
             valid: Validity {

@@ -1,17 +1,20 @@
 //! Loads this side's private key and certificate chain from a key store.
 
+use std::sync::Arc;
+
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
-use rustls::sign::CertifiedKey;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::certificate::{expires_at, is_usable_by, parse};
+use crate::certificate::{is_usable_by, parse};
 use crate::error::{TlsError, Warning};
 use crate::files::StoreFile;
+use crate::lifetime::{ItemKind, LoadedItem};
 use crate::pss;
 use crate::refusal::KEY_REMEDY;
-use crate::reload::Expiry;
 use crate::settings::Side;
 use crate::store::{self, KeyEntry};
 
@@ -21,11 +24,21 @@ pub(crate) const MAX_CHAIN: usize = 10;
 /// A private key with its certificate chain.
 pub(crate) struct Identity {
     pub(crate) key: CertifiedKey,
-    pub(crate) expiry: Expiry,
+    /// The setting for the key store's location.
+    pub(crate) setting: &'static str,
+    pub(crate) items: Vec<LoadedItem>,
     pub(crate) warnings: Vec<Warning>,
 }
 
 impl Identity {
+    /// The key and its chain, followed by the certificates in the PEM text `endorsements`.
+    pub(crate) fn resolver(&self, endorsements: &str) -> Arc<SingleCertAndKey> {
+        let mut key = self.key.clone();
+        key.cert
+            .extend(CertificateDer::pem_slice_iter(endorsements.as_bytes()).flatten());
+        Arc::new(key.into())
+    }
+
     /// Whether the certificate's extended key usage allows `side` to use it.
     pub(crate) fn is_usable_by(&self, side: Side) -> bool {
         let leaf = self.key.cert.first().and_then(|leaf| parse(leaf).ok());
@@ -39,7 +52,7 @@ impl Identity {
             let text = "an RSA-PSS key only works with TLS 1.3. Set protocol and enabledProtocols \
                         with the same prefix to TLSv1.3, also on Apache ZooKeeper's servers, or \
                         use an ordinary RSA key";
-            return Err(TlsError::new(self.expiry.key, text));
+            return Err(TlsError::new(self.setting, text));
         }
         Ok(())
     }
@@ -59,8 +72,7 @@ pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identi
         let problem = "it contains no private key, only certificates";
         return Err(error(problem.into()));
     };
-    let (key, expiry) =
-        build_certified_key(first, file.role.location(), provider).map_err(error)?;
+    let (key, items) = build_certified_key(first, file, provider).map_err(error)?;
     let mut warnings = Vec::new();
     if !others.is_empty() {
         let name = first.alias.as_deref().unwrap_or("the first");
@@ -70,16 +82,17 @@ pub(crate) fn load(file: &StoreFile, provider: &CryptoProvider) -> Result<Identi
     }
     Ok(Identity {
         key,
-        expiry,
+        setting: file.role.location(),
+        items,
         warnings,
     })
 }
 
 fn build_certified_key(
     entry: &KeyEntry,
-    setting: &'static str,
+    file: &StoreFile,
     provider: &CryptoProvider,
-) -> Result<(CertifiedKey, Expiry), String> {
+) -> Result<(CertifiedKey, Vec<LoadedItem>), String> {
     let key = provider
         .key_provider
         .load_private_key(pss::inner_key(&entry.key).unwrap_or_else(|| entry.key.clone_key()))
@@ -113,17 +126,13 @@ fn build_certified_key(
     {
         chain.push(issuer);
     }
-    let certificate = expires_at(&leaf.1);
-    let chain_expiry = chain.iter().map(|(_, parsed)| expires_at(parsed)).min();
-    let expiry = Expiry {
-        certificate,
-        chain: chain_expiry.unwrap_or(certificate),
-        key: setting,
-    };
+    let mut items = vec![LoadedItem::new(ItemKind::Leaf, &leaf.1, file)];
+    let issuers = chain.iter().skip(1);
+    items.extend(issuers.map(|(_, it)| LoadedItem::new(ItemKind::Intermediate, it, file)));
     let chain: Vec<CertificateDer<'static>> = chain
         .iter()
         .map(|(der, _)| CertificateDer::clone(der))
         .collect();
     let key = pss::adapt(key, leaf.1.public_key())?;
-    Ok((CertifiedKey::new(chain, key), expiry))
+    Ok((CertifiedKey::new(chain, key), items))
 }

@@ -13,6 +13,7 @@
 //! - `reload`: rebuilds a configuration when its files change
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
 //! - `certificate`, `der`, `subject`, `names` and `describe`: the contents of a certificate
+//! - `lifetime`: when certificates and revocation lists expire
 //! - `check`: verifies a certificate without a connection
 //! - [`pki`][]: creates authorities, and issues and renews certificates
 
@@ -26,6 +27,7 @@ mod error;
 mod files;
 mod identity;
 mod keys;
+mod lifetime;
 mod names;
 mod normalize;
 pub mod pki;
@@ -47,14 +49,16 @@ pub use client::ClientTls;
 pub use describe::{Description, describe};
 pub use error::{TlsError, Warning};
 pub use keys::{SslKeys, StoreKeys};
+pub use lifetime::{ItemKind, Lifetime, LoadedItem};
 pub use names::{Names, hosts_overlap, names};
 pub use refusal::explain;
-pub use reload::{Expiry, Tls};
+pub use reload::Tls;
 pub use server::ServerTls;
 pub use settings::{
-    ClientAuth, PasswordSource, StoreContent, StoreKind, StoreSettings, TlsSettings,
+    ClientAuth, PasswordSource, Pinning, StoreContent, StoreKind, StoreSettings, TlsSettings,
 };
 pub use subject::subject;
+pub use verify::take_refused_client;
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! A minimal certificate authority, for users who don't have one and for tests.
 
+mod host_key;
 mod renewal;
 
 use std::net::IpAddr;
@@ -14,7 +15,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::certificate::parse;
+use crate::der::{BIT_STRING, SEQUENCE, take, wrap};
 
+pub use host_key::{HostKey, endorsed_keys, is_signed_by, key_id};
 pub use renewal::Verified;
 
 /// Why no certificate was created.
@@ -75,14 +78,10 @@ pub struct IssuedCertificate {
 }
 
 impl IssuedCertificate {
-    /// A PKCS#12 file that is both the key store and, with the PEM certificate `ca`, the trust store.
+    /// A PKCS#12 file that is both the key store and, with the PEM certificates `ca`, the trust store.
     pub fn pkcs12(&self, ca: &str, password: &str) -> Result<Vec<u8>, PkiError> {
         use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
-        let (key, own, ca) = (
-            KeyPair::from_pem(&self.key)?,
-            to_der(&self.certificates)?,
-            to_der(ca)?,
-        );
+        let (key, own) = (KeyPair::from_pem(&self.key)?, to_der(&self.certificates)?);
         let write = || {
             let chain = PrivateKeyChain::new(
                 "1",
@@ -91,10 +90,15 @@ impl IssuedCertificate {
             );
             let mut store = KeyStore::new();
             store.add_entry("client", KeyStoreEntry::PrivateKeyChain(chain));
-            store.add_entry(
-                "ca",
-                KeyStoreEntry::Certificate(Certificate::from_der(&ca)?),
-            );
+            for (number, ca) in CertificateDer::pem_slice_iter(ca.as_bytes())
+                .flatten()
+                .enumerate()
+            {
+                store.add_entry(
+                    &format!("ca-{number}"),
+                    KeyStoreEntry::Certificate(Certificate::from_der(&ca)?),
+                );
+            }
             store.writer(password).write()
         };
         write().map_err(|error| PkiError(error.to_string()))
@@ -205,19 +209,17 @@ impl Authority {
 
     /// Issues a certificate as described by `request`, with a new private key.
     pub fn issue(&self, request: &Request<'_>) -> Result<IssuedCertificate, PkiError> {
-        let names = request.names.iter().copied().map(str::to_owned).collect();
-        let subject = distinguished_name(request.subject)?;
-        self.sign(subject, names, request.usage, request.validity)
+        self.certify(request, &HostKey::generate()?)
     }
 
     fn sign(
         &self,
+        key: &KeyPair,
         subject: DistinguishedName,
         names: Vec<String>,
         usage: Usage,
         validity: Validity,
     ) -> Result<IssuedCertificate, PkiError> {
-        let key = new_key()?;
         let mut params = CertificateParams::new(names)?;
         set_common_fields(&mut params, subject, validity);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -228,11 +230,47 @@ impl Authority {
             ],
             Usage::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        // rcgen would derive it from the key, which several certificates may share.
+        let mut serial = [0; 16];
+        aws_lc_rs::rand::fill(&mut serial).map_err(|error| PkiError(error.to_string()))?;
+        params.serial_number = Some(SerialNumber::from_slice(&serial));
+        let certificate = self.with_exact_issuer(&params.signed_by(key, &self.issuer)?)?;
         Ok(IssuedCertificate {
             certificates: format!("{certificate}{}", self.chain),
             key: key.serialize_pem(),
         })
+    }
+
+    /// The certificate in PEM. rcgen drops repeated attributes of the issuer, as in `DC=example,DC=com`. In that
+    /// case, this restores them and signs again.
+    fn with_exact_issuer(&self, certificate: &rcgen::Certificate) -> Result<String, PkiError> {
+        let own = to_der(&self.certificate)?;
+        let (own, new) = (
+            parse(&own).map_err(PkiError)?,
+            parse(certificate.der()).map_err(PkiError)?,
+        );
+        if new.issuer().as_raw() == own.subject().as_raw() {
+            return Ok(certificate.pem());
+        }
+        let mut rest =
+            take(&mut new.tbs_certificate.as_ref()).map_or(&[][..], |(_, content)| content);
+        let [version, serial, algorithm, _issuer] = [(); 4].map(|()| {
+            take(&mut rest)
+                .map(|(tag, it)| wrap(tag, &[it]))
+                .unwrap_or_default()
+        });
+        let content = wrap(
+            SEQUENCE,
+            &[&version, &serial, &algorithm, own.subject().as_raw(), rest],
+        );
+        let signature = wrap(
+            BIT_STRING,
+            &[&[0], &rcgen::SigningKey::sign(self.issuer.key(), &content)?],
+        );
+        Ok(pem::encode(&pem::Pem::new(
+            "CERTIFICATE",
+            wrap(SEQUENCE, &[&content, &algorithm, &signature]),
+        )))
     }
 
     /// Lists revoked certificates that this authority has issued, in PEM. The list must be replaced

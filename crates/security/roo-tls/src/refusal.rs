@@ -87,6 +87,7 @@ pub fn explain(problem: &CertificateError) -> String {
 }
 
 /// Describes the public key of a certificate, if it can't be used.
+// Compat: C-251 Java also accepts Ed448 keys, and RSA-PSS keys with any parameters.
 pub(crate) fn key_problem(parsed: &X509Certificate<'_>, algorithms: Algorithms) -> Option<String> {
     let key = parsed.public_key();
     let mut raw = key.raw;

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use parking_lot::RwLock;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -11,18 +10,8 @@ use rustls::server::danger::ClientCertVerifier;
 
 use crate::error::{TlsError, Warning};
 use crate::files::{Files, StoreFile};
+use crate::lifetime::LoadedItem;
 use crate::settings::{PasswordSource, Side, TlsSettings};
-
-/// When this side's certificate and its chain expire.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Expiry {
-    /// When the leaf certificate expires.
-    pub certificate: SystemTime,
-    /// The earliest expiry in the chain, which may be that of an intermediate CA.
-    pub chain: SystemTime,
-    /// The setting for the key store's location, without its prefix such as `ssl.`.
-    pub key: &'static str,
-}
 
 /// A rustls configuration and its metadata, as returned by a [`Build`] function.
 pub(crate) struct BuildOutput<C> {
@@ -30,7 +19,7 @@ pub(crate) struct BuildOutput<C> {
     /// A server's verifier for client certificates, if it requests them.
     pub(crate) client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     pub(crate) certificate: Option<CertificateDer<'static>>,
-    pub(crate) expiry: Option<Expiry>,
+    pub(crate) items: Vec<LoadedItem>,
     pub(crate) warnings: Vec<Warning>,
 }
 
@@ -49,7 +38,7 @@ struct State<C> {
     config: Arc<C>,
     client_verifier: Option<Arc<dyn ClientCertVerifier>>,
     certificate: Option<CertificateDer<'static>>,
-    expiry: Option<Expiry>,
+    items: Arc<[LoadedItem]>,
     key_store: Option<StoreFile>,
     fingerprint: [u8; 32],
     /// The fingerprint and error of the last failed reload, so that polling doesn't decrypt the
@@ -75,7 +64,7 @@ impl<C> Tls<C> {
             config: Arc::new(built.config),
             client_verifier: built.client_verifier,
             certificate: built.certificate,
-            expiry: built.expiry,
+            items: built.items.into(),
             fingerprint: files.fingerprint(),
             key_store: files.key_store,
             failed_reload: None,
@@ -114,9 +103,9 @@ impl<C> Tls<C> {
         self.state.read().certificate.clone()
     }
 
-    /// When this side's certificate expires, if it has one.
-    pub fn expires_at(&self) -> Option<Expiry> {
-        self.state.read().expiry
+    /// The certificates and revocation lists in use, beginning with this side's own chain.
+    pub fn items(&self) -> Arc<[LoadedItem]> {
+        Arc::clone(&self.state.read().items)
     }
 
     /// Reads the files again, and returns whether they have changed. If the new files can't be
@@ -156,7 +145,7 @@ impl<C> Tls<C> {
                     config: Arc::new(built.config),
                     client_verifier: built.client_verifier,
                     certificate: built.certificate,
-                    expiry: built.expiry,
+                    items: built.items.into(),
                     fingerprint,
                     failed_reload: None,
                     key_store: files.key_store,

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 
 use crate::error::{TlsError, Warning};
@@ -51,10 +50,12 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
                     their addresses";
         warnings.push(Warning::new("allowReverseDnsLookup", text));
     }
+    let mut items = identity.items.clone();
     let verifier = match settings.client_auth {
         ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
         auth @ (ClientAuth::Want | ClientAuth::Need) => {
             let trust = Trust::load(settings, files, &mut warnings)?;
+            items.extend_from_slice(&trust.items);
             let is_mandatory = auth == ClientAuth::Need;
             Arc::new(ClientVerifier::new(trust, is_mandatory, &provider))
         }
@@ -65,7 +66,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
         .with_protocol_versions(&offer.versions)
         .map_err(|error| TlsError::new("enabledProtocols", error.to_string()))?
         .with_client_cert_verifier(verifier)
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.key)));
+        .with_cert_resolver(identity.resolver(&settings.endorsements));
     // Disable session resumption: it would keep accepting a client whose certificate has expired or
     // whose CA is no longer trusted. Connections are long-lived, so full handshakes cost little.
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -74,7 +75,7 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
         config,
         client_verifier,
         certificate,
-        expiry: Some(identity.expiry),
+        items,
         warnings,
     })
 }

@@ -37,6 +37,19 @@ pub struct TlsSettings {
     pub ocsp: bool,
     /// Lists of revoked certificates, one for each authority, in PEM or DER.
     pub crl_files: Vec<PathBuf>,
+    /// If set, the other side is known by its key, and its certificate's issuer and validity don't matter.
+    pub pinning: Option<Pinning>,
+    /// Certificates in PEM that this side presents after its own; see [`crate::pki::endorsed_keys`].
+    pub endorsements: String,
+}
+
+/// Which keys the other side may have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pinning {
+    /// Those with one of these [`crate::Description::key_id`]s.
+    Keys(Vec<String>),
+    /// The handshake accepts **every** key, so the caller must check it afterwards.
+    CheckedByCaller,
 }
 
 impl Default for TlsSettings {
@@ -58,6 +71,8 @@ impl Default for TlsSettings {
             crl: false,
             ocsp: false,
             crl_files: Vec::new(),
+            pinning: None,
+            endorsements: String::new(),
         }
     }
 }

@@ -10,7 +10,8 @@ use crate::certificate::{is_authority, parse};
 use crate::der;
 use crate::error::{TlsError, Warning};
 use crate::files::{CRL_FILES, Files, StoreFile};
-use crate::settings::{Role, TlsSettings};
+use crate::lifetime::{ItemKind, Lifetime, LoadedItem};
+use crate::settings::{Pinning, Role, TlsSettings};
 use crate::store;
 
 /// The algorithms that signatures may use.
@@ -23,6 +24,7 @@ pub(crate) const VERSION_1_REMEDY: &str = "If it is one, sign it again with the 
 /// The contents of a trust store.
 #[derive(Debug)]
 pub(crate) struct Trust {
+    pub(crate) pinning: Option<Pinning>,
     pub(crate) authorities: RootCertStore,
     /// Certificates that are trusted themselves, whoever issued them.
     ///
@@ -34,6 +36,8 @@ pub(crate) struct Trust {
     pub(crate) subjects: Vec<DistinguishedName>,
     /// The revocation lists; empty if revocation isn't checked.
     pub(crate) crls: Vec<CertRevocationList<'static>>,
+    /// The CAs of a configured trust store, and the revocation lists.
+    pub(crate) items: Vec<LoadedItem>,
 }
 
 impl Trust {
@@ -44,22 +48,26 @@ impl Trust {
         files: &Files,
         warnings: &mut Vec<Warning>,
     ) -> Result<Self, TlsError> {
-        let crls = revocation_lists(settings, files, warnings)?;
+        let (crls, items) = revocation_lists(settings, files, warnings)?;
         let mut trust = match (&files.trust_store, &files.local_server) {
             (Some(file), _) => Self::from_store(file, warnings)?,
-            (None, None) => Self::from_system()?,
-            (None, Some(_)) => Self {
+            (None, None) if settings.pinning.is_none() => Self::from_system()?,
+            (None, _) => Self {
                 authorities: RootCertStore::empty(),
                 pinned: Vec::new(),
                 subjects: Vec::new(),
                 crls: Vec::new(),
+                pinning: None,
+                items: Vec::new(),
             },
         };
+        trust.pinning.clone_from(&settings.pinning);
         if let Some(file) = &files.local_server {
             for key in store::read(file)?.keys {
                 trust.pinned.extend(key.certificates.into_iter().next());
             }
         }
+        trust.items.extend(items);
         Ok(Self { crls, ..trust })
     }
 
@@ -70,6 +78,7 @@ impl Trust {
         let mut authorities = RootCertStore::empty();
         let mut pinned = Vec::new();
         let mut subjects = Vec::new();
+        let mut items = Vec::new();
         for certificate in store.trusted {
             let parsed = match parse(&certificate) {
                 Ok(parsed) => parsed,
@@ -84,6 +93,9 @@ impl Trust {
                 let subject = parsed.subject();
                 let text = format!("{path} contains a CA that's ignored: {subject}");
                 warnings.push(Warning::new(key, text));
+            }
+            if is_authority(&parsed) {
+                items.push(LoadedItem::new(ItemKind::Authority, &parsed, file));
             }
             let is_self_issued = parsed.subject().as_raw() == parsed.issuer().as_raw();
             if parsed.version() == X509Version::V1 && is_self_issued {
@@ -104,7 +116,9 @@ impl Trust {
             authorities,
             pinned,
             subjects,
+            items,
             crls: Vec::new(),
+            pinning: None,
         })
     }
 
@@ -125,6 +139,8 @@ impl Trust {
             authorities,
             pinned: Vec::new(),
             crls: Vec::new(),
+            pinning: None,
+            items: Vec::new(),
         })
     }
 }
@@ -134,9 +150,9 @@ fn revocation_lists(
     settings: &TlsSettings,
     files: &Files,
     warnings: &mut Vec<Warning>,
-) -> Result<Vec<CertRevocationList<'static>>, TlsError> {
+) -> Result<(Vec<CertRevocationList<'static>>, Vec<LoadedItem>), TlsError> {
     if !settings.crl && !settings.ocsp {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), Vec::new()));
     }
     let key = if settings.crl { "crl" } else { "ocsp" };
     if files.crls.is_empty() {
@@ -150,7 +166,7 @@ fn revocation_lists(
         let text = "OCSP isn't supported; the revocation lists are used instead";
         warnings.push(Warning::new("ocsp", text));
     }
-    let mut lists = Vec::new();
+    let (mut lists, mut items) = (Vec::new(), Vec::new());
     for (path, bytes) in &files.crls {
         let found = if bytes.first() == Some(&der::SEQUENCE) {
             vec![bytes.clone()]
@@ -164,6 +180,14 @@ fn revocation_lists(
             return Err(TlsError::new(CRL_FILES, text));
         }
         for list in found {
+            items.extend(
+                Lifetime::of_revocation_list(&list).map(|lifetime| LoadedItem {
+                    kind: ItemKind::RevocationList,
+                    lifetime,
+                    key: CRL_FILES,
+                    path: path.clone(),
+                }),
+            );
             let list = OwnedCertRevocationList::from_der(&list).map_err(|error| {
                 let text = format!(
                     "cannot use {} ({error}): it must be a complete revocation list of version 2",
@@ -174,5 +198,5 @@ fn revocation_lists(
             lists.push(list.into());
         }
     }
-    Ok(lists)
+    Ok((lists, items))
 }

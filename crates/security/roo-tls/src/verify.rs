@@ -1,5 +1,7 @@
 //! The certificate verifiers that rustls calls during handshakes.
 
+use std::cell::Cell;
+
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
@@ -10,6 +12,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use webpki::RawPublicKeyEntity;
 
 use crate::certificate::parse;
+use crate::lifetime::Lifetime;
 use crate::names::names;
 use crate::settings::Side;
 use crate::trust::Trust;
@@ -77,6 +80,18 @@ fn verify_tls12(
     }
 }
 
+thread_local! {
+    static REFUSED_CLIENT: Cell<Option<Lifetime>> = const { Cell::new(None) };
+}
+
+/// The unverified certificate of the client that this thread has just refused. Call this after
+/// every failed handshake, before the thread serves another connection.
+///
+/// rustls discards a refused certificate, and an error that carried it would change the TLS alert.
+pub fn take_refused_client() -> Option<Lifetime> {
+    REFUSED_CLIENT.take()
+}
+
 /// Checks the certificates of clients.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
@@ -117,7 +132,8 @@ impl ClientCertVerifier for ClientVerifier {
             Side::Client,
             presented_chain,
             now,
-        )?;
+        )
+        .inspect_err(|_| REFUSED_CLIENT.set(Lifetime::of(end_entity)))?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -1,6 +1,6 @@
 //! The server's source of monotonic time and wall-clock time.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use roo_proto::ids::{Time, WallTime};
 
@@ -56,6 +56,12 @@ impl Clock {
     #[must_use]
     pub fn wall(&self) -> WallTime {
         wall_now()
+    }
+
+    /// The wall clock, for comparisons with the dates in certificates.
+    #[must_use]
+    pub fn system_time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.wall().0.try_into().unwrap_or(0))
     }
 }
 

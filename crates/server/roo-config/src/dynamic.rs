@@ -159,7 +159,11 @@ impl ConfigFiles {
         let path = &self.static_file;
         let old = fs::read(path).map_err(write_error(path, "read"))?;
         let canonical = fs::canonicalize(&dynamic).map_err(write_error(&dynamic, "resolve"))?;
-        let my_member = ensemble.members.get(&me);
+        // `--adopt` removes the client ports from the lines, so their keys must stay.
+        let my_member = ensemble
+            .members
+            .get(&me)
+            .filter(|_| !has_key(&old, "pki.dir"));
         let ports = my_member.map(Port::listed_in).unwrap_or_default();
         let mut new = rewritten(&old, &canonical, &ports, self.listen);
         if ensemble.voters().count() == 1 {
@@ -262,17 +266,7 @@ fn sync_dir_of(path: &Path) -> io::Result<()> {
 // Compat: C-44 - the other lines stay as they are, comments included.
 #[must_use]
 pub fn rewritten(content: &[u8], dynamic: &Path, ports: &[Port], listen: Listen) -> Vec<u8> {
-    let mut output = Vec::new();
-    // Convert UTF-16 to UTF-8, the encoding of the lines that are appended below.
-    let decoded = properties::from_utf16(content);
-    let content = decoded.as_deref().map_or(content, str::as_bytes);
-    for (key, lines) in entries(content) {
-        if key.is_some_and(|key| is_ensemble_key(&key, ports, listen)) {
-            continue;
-        }
-        output.extend_from_slice(&lines);
-        output.push(b'\n');
-    }
+    let mut output = without_keys(content, |key| is_ensemble_key(key, ports, listen));
     if listen == Listen::AllInterfaces {
         output.extend_from_slice(b"quorumListenOnAllIPs=true\n");
     }
@@ -288,18 +282,25 @@ fn without_standalone_mode(content: &[u8]) -> Vec<u8> {
     if entries(content).any(|(_, lines)| lines.trim_ascii() == LINE) {
         return content.to_vec();
     }
+    let output = without_keys(content, |key| key == "standaloneEnabled");
+    [&output, LINE, b"\n"].concat()
+}
+
+/// The content of `zoo.cfg` without the keys that `is_removed` selects, ready for more lines.
+pub fn without_keys(content: &[u8], is_removed: impl Fn(&str) -> bool) -> Vec<u8> {
+    // Convert UTF-16 to UTF-8, the encoding of appended lines.
+    let decoded = properties::from_utf16(content);
     let mut output = Vec::new();
-    for (key, lines) in entries(content) {
-        if key.is_none_or(|key| key.trim_start_matches("zookeeper.") != "standaloneEnabled") {
+    for (key, lines) in entries(decoded.as_deref().map_or(content, str::as_bytes)) {
+        if !key.is_some_and(|key| is_removed(key.trim_start_matches("zookeeper."))) {
             output.extend_from_slice(&lines);
             output.push(b'\n');
         }
     }
-    [&output, LINE, b"\n"].concat()
+    output
 }
 
 fn is_ensemble_key(key: &str, ports: &[Port], listen: Listen) -> bool {
-    let key = key.strip_prefix("zookeeper.").unwrap_or(key);
     match key {
         "quorumListenOnAllIPs" => listen == Listen::AllInterfaces,
         "dynamicConfigFile" | "peerType" => true,

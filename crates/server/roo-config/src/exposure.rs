@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use roo_credentials::host_dir::HostDir;
 use roo_tls::ClientAuth;
 
 use crate::ServerConfig;
@@ -18,6 +19,25 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 impl ServerConfig {
+    /// How to fix the [`Self::exposures`] as a whole.
+    #[must_use]
+    pub fn exposure_remedy(&self) -> String {
+        let has_tls = self.client_tls.certificates.is_some()
+            || self.ensemble.iter().any(|it| it.certificates.is_some());
+        match &self.pki.dir {
+            Some(dir) if self.client_address.is_some() => format!(
+                "once `roo status` shows no clients on the plain port, remove clientPort from {} \
+                 (and any clientPortAddress), and restart the server", HostDir(dir.clone()).config_path().display()
+            ),
+            None if !has_tls && self.ensemble.is_some() => {
+                "change these settings, or, once all members run RooKeeper, secure the ensemble with \
+                 `roo init --adopt zoo.cfg` on one host and `roo join TOKEN --adopt zoo.cfg` on the others"
+                    .into()
+            }
+            _ => "change these settings, and restart the server".into(),
+        }
+    }
+
     /// What is open, each with its remedy. `has_secret` says whether the servers have a shared secret.
     ///
     /// With `security.strict`, ports on loopback count too, because a proxy can expose them, and so do
@@ -121,6 +141,22 @@ mod tests {
             );
             assert!(open.concat().starts_with(expected), "{keys}: {open:?}");
         }
+    }
+
+    #[test]
+    fn the_remedy_is_to_adopt_the_ensemble_and_then_to_close_the_plain_port() {
+        let mut config = from_arguments(&["id=1", "peers=1=a:1,2=b:1", "clientPort=1"]).unwrap();
+        assert!(
+            config
+                .exposure_remedy()
+                .contains("`roo init --adopt zoo.cfg`")
+        );
+        config.pki.dir = Some("/host".into());
+        assert!(
+            config
+                .exposure_remedy()
+                .contains("remove clientPort from /host/zoo.cfg")
+        );
     }
 
     #[test]

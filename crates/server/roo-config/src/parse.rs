@@ -59,6 +59,7 @@ mod login;
 mod metrics;
 mod peers;
 mod protection;
+mod shared;
 mod ssl;
 #[cfg(test)]
 mod testing;

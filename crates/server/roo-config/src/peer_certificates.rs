@@ -9,7 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use roo_credentials::peer_tls::{CheckedNames, Credentials, Encryption, describe_name_mismatch};
 use roo_proto::ensemble::Member;
 use roo_proto::ids::ServerId;
-use roo_tls::{ClientAuth, ClientTls, Expiry, ServerTls, Tls, TlsError, Warning, names};
+use roo_tls::{ClientAuth, ClientTls, LoadedItem, ServerTls, Tls, TlsError, Warning, names};
 
 use crate::peer_tls::PeerTlsConfig;
 
@@ -18,8 +18,8 @@ pub struct PeerCertificates {
     pub encryption: Encryption,
     /// The certificates in use, which may be older than the files. [`Self::reload`] replaces them.
     pub in_use: Arc<RwLock<Credentials>>,
-    /// When the first of them expires.
-    expiry: Mutex<Option<Expiry>>,
+    /// What `in_use` was made from.
+    items: Mutex<Arc<[LoadedItem]>>,
     server: ServerTls,
     client: ClientTls,
     local_member: LocalMember,
@@ -93,7 +93,7 @@ impl PeerCertificates {
         Ok(Some(Arc::new(Self {
             encryption,
             in_use: Arc::new(RwLock::new(credentials)),
-            expiry: Mutex::new(first_expiry(&server, &client)),
+            items: Mutex::new(items_of(&server, &client)),
             server,
             client,
             local_member: own,
@@ -118,7 +118,7 @@ impl PeerCertificates {
             return Ok(false);
         }
         *in_use = credentials;
-        *self.expiry.lock() = first_expiry(&self.server, &self.client);
+        *self.items.lock() = items_of(&self.server, &self.client);
         Ok(true)
     }
 
@@ -132,16 +132,15 @@ impl PeerCertificates {
             .then_some(&store.path)
     }
 
-    /// When the first of the certificates in use expires.
+    /// The certificates and revocation lists in use.
     #[must_use]
-    pub fn expires_at(&self) -> Option<Expiry> {
-        *self.expiry.lock()
+    pub fn items(&self) -> Arc<[LoadedItem]> {
+        Arc::clone(&self.items.lock())
     }
 }
 
-fn first_expiry(server: &ServerTls, client: &ClientTls) -> Option<Expiry> {
-    let both = [server.expires_at(), client.expires_at()];
-    both.into_iter().flatten().min_by_key(|expiry| expiry.chain)
+fn items_of(server: &ServerTls, client: &ClientTls) -> Arc<[LoadedItem]> {
+    [server.items(), client.items()].concat().into()
 }
 
 impl LocalMember {
@@ -159,9 +158,11 @@ impl LocalMember {
     }
 
     fn check<C>(&self, side: &Tls<C>) -> Result<(), TlsError> {
-        let (Some(member), Some(certificate), Some(Expiry { key, .. })) =
-            (&self.member, side.certificate(), side.expires_at())
-        else {
+        let (Some(member), Some(certificate), Some(key)) = (
+            &self.member,
+            side.certificate(),
+            side.items().first().map(|it| it.key),
+        ) else {
             return Ok(());
         };
         let names = names(&certificate)?;

@@ -4,11 +4,13 @@
 //! - `server`: starts and stops a server with these ports ([`ServerWithHttp`])
 //! - `http`: the ports, their connections and their routes
 //! - `console`: the data and actions behind the web console
+//! - `credentials`: keeps the servers' copies of the registry of `roo init` equal
 //! - `assets`: the console's files
 //! - `gateway`: connects the client API in `roo-gateway` to this server
 
 mod assets;
 pub mod console;
+mod credentials;
 pub mod gateway;
 pub mod http;
 mod server;

@@ -46,6 +46,7 @@ pub struct ServerWithHttp {
     metrics: Vec<HttpServer>,
     tunnels: Arc<TunnelServer>,
     join: Option<HttpServer>,
+    credentials: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
 impl ServerWithHttp {
@@ -82,6 +83,7 @@ impl ServerWithHttp {
             (backend, tunnels)
         })?;
         Ok(Self {
+            credentials: crate::credentials::start(backend.clone()).map_err(PortError::from)?,
             server,
             backend,
             http,
@@ -124,6 +126,7 @@ impl ServerWithHttp {
 
     /// Stops the server. The HTTP ports stay open until clients have received their last replies.
     pub fn stop(self) {
+        drop(self.credentials);
         self.server
             .stop_with(|| drop((self.http, self.metrics, self.tunnels, self.join)));
     }

@@ -39,3 +39,4 @@ pub use limits::BACK_OFF_MAX;
 pub use links::PeerLinks;
 pub use parameters::{Joiners, Parameters};
 pub use tls::PeerTls;
+pub use transport::unidentified::{UnidentifiedConnections, UnidentifiedPermit};

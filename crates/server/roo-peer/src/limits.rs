@@ -11,6 +11,8 @@ pub const BACK_OFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The shortest time between two calls of `PeerEvents::on_receiving` for a link.
 pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(20);
+/// How often an open connection's key is looked up in the registry of `roo init`.
+pub(crate) const KEY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of bytes that are batched into one frame.
 pub(crate) const BATCH_BYTES: usize = 64 << 10;
 /// How many bytes of received notifications per stream may be waiting to be processed.

@@ -4,6 +4,8 @@
 //! isn't enough: the authority may have issued others for other services. So the certificate must
 //! also name a host of the member that the other side claims to be. A server that isn't a member
 //! yet has no such host, and needs the shared secret or a login instead.
+//!
+//! In an ensemble of `roo init`, neither the authority nor the names count, but only the recorded keys.
 
 use std::error::Error;
 use std::fmt;
@@ -13,8 +15,10 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use roo_credentials::peer_tls::{CheckedNames, Credentials, Encryption, describe_name_mismatch};
+use roo_credentials::trust_store::TrustStore;
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
+use roo_tls::pki::endorsed_keys;
 use roo_tls::{Names, explain, names};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError};
@@ -47,6 +51,7 @@ pub struct PeerTls {
     encryption: Encryption,
     checked_names: CheckedNames,
     credentials: Arc<RwLock<Credentials>>,
+    pub(crate) trust: Option<Arc<TrustStore>>,
 }
 
 /// A failed incoming handshake: the error (a [`Refusal`] unless the connection broke), and the
@@ -66,6 +71,8 @@ pub(crate) struct TlsPeer {
     /// The names in its certificate; `None` if it didn't need one.
     pub(crate) names: Option<Names>,
     pub(crate) binding: Binding,
+    /// See [`endorsed_keys`].
+    pub(crate) keys: Vec<String>,
 }
 
 impl PeerTls {
@@ -80,7 +87,38 @@ impl PeerTls {
             encryption,
             checked_names,
             credentials,
+            trust: None,
         }
+    }
+
+    /// Accepts only the keys in `trust`. The credentials of `pki.dir` check nothing, so they need this.
+    #[must_use]
+    pub fn with_trust_store(self, trust: Option<Arc<TrustStore>>) -> Self {
+        Self { trust, ..self }
+    }
+
+    /// Checks the key of server `id` at `endpoint`, if keys are recorded. `peer` is `None` without TLS.
+    pub(crate) fn check_key(
+        &self,
+        id: ServerId,
+        peer: Option<&TlsPeer>,
+        endpoint: &dyn fmt::Display,
+    ) -> Result<(), Refusal> {
+        let keys = peer.map_or(&[][..], |it| &it.keys);
+        let checked = self
+            .trust
+            .as_ref()
+            .map_or(Ok(()), |it| it.admit_peer(id, keys));
+        checked.map_err(|why| Refusal {
+            reason: RefusalReason::WrongCertificate,
+            text: format!("server {} at {endpoint} is refused: {why}", id.0),
+        })
+    }
+
+    /// Whether one of the selected members has no TLS yet, because `roo join --adopt` hasn't run there.
+    fn awaits_adoption(&self, select: impl Fn(i64) -> bool) -> bool {
+        let registry = self.trust.as_ref().map(|it| it.registry());
+        registry.is_some_and(|it| it.is_adopted && it.keyless_members().any(select))
     }
 
     /// Encrypts a connection to a member, unless this server dials without TLS.
@@ -90,7 +128,7 @@ impl PeerTls {
         (to, member): (ServerId, &Member),
         endpoint: &str,
     ) -> Result<SecuredStream, BoxError> {
-        if self.encryption == Encryption::Accepted {
+        if self.encryption == Encryption::Accepted || self.awaits_adoption(|id| id == to.0) {
             return Ok((PeerStream::Left(Socket::new(stream)), None));
         }
         let host = endpoint.rsplit_once(':').map_or(endpoint, |(host, _)| host);
@@ -109,6 +147,7 @@ impl PeerTls {
         })?;
         let stream = stream.into();
         let peer = peer_of(&stream)?;
+        self.check_key(to, Some(&peer), &endpoint)?;
         let names = peer.names.as_ref();
         let name_matches = names.is_some_and(|names| matches_member(names, member));
         if !name_matches && self.checked_names != CheckedNames::None {
@@ -134,7 +173,7 @@ impl PeerTls {
             Err(error) => return Err((error.into(), Some(stream))),
         }
         if first != [HANDSHAKE] {
-            if self.encryption != Encryption::Required {
+            if self.encryption != Encryption::Required || self.awaits_adoption(|_| true) {
                 return Ok((PeerStream::Left(Socket::new(stream)), None));
             }
             // The socket is new, so its buffer has room; a broken one needs no answer.
@@ -147,11 +186,16 @@ impl PeerTls {
             .into_fallible();
         // Dropping the `JoinSet` aborts the handshake if this future is cancelled.
         let mut handshake = JoinSet::new();
-        handshake.spawn_on(accept, thread);
+        let identify = async {
+            accept
+                .await
+                .map(TlsStream::from)
+                .map(|stream| (peer_of(&stream), stream))
+        };
+        handshake.spawn_on(identify, thread);
         match handshake.join_next().await {
-            Some(Ok(Ok(stream))) => {
-                let stream = stream.into();
-                let peer = peer_of(&stream).map_err(|error| (error, None))?;
+            Some(Ok(Ok((peer, stream)))) => {
+                let peer = peer.map_err(|error| (error, None))?;
                 Ok((PeerStream::Right(Box::new(stream)), Some(peer)))
             }
             Some(Ok(Err((error, Socket { stream, .. })))) => match as_tls_error(&error) {
@@ -208,7 +252,12 @@ fn peer_of(stream: &TlsStream<Socket>) -> Result<TlsPeer, BoxError> {
     let certificates = stream.get_ref().1.peer_certificates();
     let certificate = certificates.and_then(<[_]>::first);
     let names = certificate.map(names).transpose()?;
-    Ok(TlsPeer { names, binding })
+    let keys = endorsed_keys(certificates.unwrap_or_default());
+    Ok(TlsPeer {
+        names,
+        binding,
+        keys,
+    })
 }
 
 /// Waits until the other side has closed a refused connection. Closing it first could cause a TCP
@@ -264,6 +313,21 @@ pub(crate) fn outbound_refusal(to: ServerId, endpoint: &str, error: &rustls::Err
         ),
     };
     Refusal { reason, text }
+}
+
+/// Explains that a server of `roo init` doesn't accept this one's key.
+pub(crate) fn key_refusal_text(to: ServerId, endpoint: &str, used_tls: bool) -> String {
+    if !used_tls {
+        return format!(
+            "server {} at {endpoint} has been adopted, so this server will connect with TLS",
+            to.0
+        );
+    }
+    format!(
+        "server {} at {endpoint} refuses this server, which was removed from the ensemble or isn't known \
+         there. To join again, stop it, delete its directory, and run `roo join` with a new token",
+        to.0
+    )
 }
 
 /// Explains why another server has refused this one.

@@ -143,6 +143,14 @@ impl Shared {
         self.local.lock().ensemble.members.contains_key(&id)
     }
 
+    /// The rules for TLS, if servers are known by their recorded keys.
+    pub(crate) fn pinned_tls(&self) -> Option<&PeerTls> {
+        self.tls
+            .as_ref()
+            .map(|it| &it.rules)
+            .filter(|it| it.trust.is_some())
+    }
+
     /// Delays the next attempt to open a link to `leader`.
     pub(crate) fn delay_redial(&self, leader: ServerId) {
         let until = Instant::now() + LEADER_REDIAL_DELAY;

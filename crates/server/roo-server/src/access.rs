@@ -197,8 +197,10 @@ impl Principal {
 /// its connection is closed.
 #[must_use]
 pub fn is_request_allowed(config: &ServerConfig, ids: &[Id], op: i32, has_token: bool) -> bool {
+    // An adopted ensemble may enforce a scheme that its operators' certificates don't have.
     // `roo backup save` sends a sync request before its admin command.
     config.auth.accepts(ids)
+        || (config.pki.trust.is_some() && ids.iter().any(|id| id.scheme == SUPER))
         || (has_token
             && matches!(
                 op,

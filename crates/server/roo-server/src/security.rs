@@ -4,10 +4,12 @@
 //! - [`login_throttle`][]: slows down the guessing of passwords
 //! - [`kerberos`][]: the server's keytab
 //! - [`acceptor`][]: TLS handshakes, and the identities that certificates prove
+//! - `client_certificates`: remembers when the certificates of clients expire
 //! - [`peer_secret`][]: loads the secret that identifies the other servers
 
 pub mod acceptor;
 pub mod auth;
+pub(crate) mod client_certificates;
 pub mod kerberos;
 pub mod login_throttle;
 pub mod peer_secret;

@@ -322,6 +322,10 @@ impl RunningServer {
         let mut reloaded = ServerConfig::clone(&config);
         reloaded.reload(new);
         reloaded.request_throttle.reload(&new.request_throttle);
+        reloaded
+            .pki
+            .shared_settings
+            .clone_from(&new.pki.shared_settings);
         reloaded.client_limits.clone_from(&new.client_limits);
         let is_reloaded = |(name, _): &(String, String)| {
             keys::reloads(name.strip_prefix("zookeeper.").unwrap_or(name))
@@ -517,9 +521,9 @@ impl Starter {
         }
         let open = self.config.exposures(self.trust.is_some()).join("; ");
         if !open.is_empty() {
+            let remedy = self.config.exposure_remedy();
             tracing::warn!(
-                "this server is open to unauthorized access: {open}. `roo init` creates a secure \
-                 ensemble"
+                "this server is open to unauthorized access: {open}. To fix that: {remedy}"
             );
         }
     }

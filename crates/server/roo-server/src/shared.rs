@@ -7,6 +7,7 @@
 //! - [`io_handle`][]: what an I/O thread shares, with its [`sampler`]; `event_filter`: who sees an event
 //! - `removals`: ended sessions and recursive deletes, on their way to the event log
 //! - `session_secrets`: what session passwords are derived from
+//! - [`credentials`][]: applies revocations in an ensemble of `roo init`
 //! - [`local`][]: connections inside the process
 //! - [`peer_table`][]: what is known about the other servers
 //! - `snapshot_publisher`, [`backup_state`] and `scrub_state`: coordination with the snapshot,
@@ -18,7 +19,9 @@ pub(crate) mod abandoned_sessions;
 pub mod applied_state;
 pub mod backup_state;
 pub mod clients;
+pub mod credentials;
 pub(crate) mod event_filter;
+mod expirations;
 pub(crate) mod inbox;
 pub mod io_handle;
 pub(crate) mod large_writes;

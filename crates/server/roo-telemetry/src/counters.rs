@@ -255,6 +255,8 @@ counters! {
     limit admin_request_size,
     /// Requests over HTTP refused because their headers were too long.
     limit http_header_size,
+    /// Connections to the join port that were closed to make room for new ones.
+    limit join_connections,
     /// Four-letter words refused.
     limit four_letter_queue,
     /// Links closed because the learner had too many requests in progress.

@@ -192,6 +192,8 @@ pub struct ConnectionStats {
     pub reading: AtomicBool,
     /// Whether the client uses TLS.
     pub is_secure: AtomicBool,
+    /// Whether it comes from inside the process, such as from the HTTP API.
+    pub is_local: bool,
 }
 
 /// The value of `last_op` before the first request or after a refused write. Displayed as `NA`.
@@ -216,6 +218,7 @@ impl ConnectionStats {
             last_latency: AtomicU64::new(0),
             latency: Latency::default(),
             reading: AtomicBool::new(true),
+            is_local: false,
             is_secure: AtomicBool::new(false),
         }
     }

@@ -271,22 +271,22 @@ groups:
 
       # On the last day, and afterwards.
       - alert: RooKeeperCertificateExpired
-        expr: roo_certificate_days_left < 1 or roo_peer_certificate_days_left < 1
+        expr: roo_expiration_seconds < 86400
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: A certificate of {{ $labels.instance }} has expired, or will within a day.
+          summary: On {{ $labels.instance }}, {{ $labels.what }} has expired, or will within a day.
           runbook: operations/alerts.html#rookeepercertificateexpired
 
+      # A series only exists in the last 30 days, or in the last quarter of a short lifetime.
       - alert: RooKeeperCertificateExpires
-        expr: |
-          (roo_certificate_days_left < 14 or roo_peer_certificate_days_left < 14) >= 1
+        expr: floor(roo_expiration_seconds / 86400) >= 1
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: A certificate of {{ $labels.instance }} expires in {{ $value }} days.
+          summary: On {{ $labels.instance }}, {{ $labels.what }} expires in {{ $value }} days.
           runbook: operations/alerts.html#rookeepercertificateexpires
 
       # Each server tries again at least once a minute.

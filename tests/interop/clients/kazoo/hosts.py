@@ -1,35 +1,55 @@
-"""The clients of `interop hosts`: a writer with a certificate, a stranger, and a TCP proxy."""
+"""The clients of `interop hosts`: a writer, a stranger, and a TCP proxy."""
 
 import asyncio
+import json
 import socket
 import ssl
 import struct
 import sys
 import threading
+from pathlib import Path
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss
 
+ACKNOWLEDGED = Path("acknowledged")
+RETRY = {"max_tries": -1, "max_delay": 1}
 
-def write():
-    """Writes until stdin ends, and checks that no write and no session was lost."""
-    with open("kazoo.txt") as printed:
-        client = eval(printed.read().replace("(", "(timeout=40, ", 1))
+
+def connect(target):
+    """`target` is a file with the call that `roo cert client` has printed, or servers without TLS."""
+    call = Path(target).read_text() if target.endswith(".txt") else f"KazooClient(hosts={target!r})"
+    client = eval(call.replace("(", "(timeout=40, connection_retry=RETRY, command_retry=RETRY, ", 1))
     client.start(timeout=120)
-    client.create("/writer", ephemeral=True)
-    client.create("/writes")
-    print("writing", flush=True)
-    stop, written = threading.Event(), set()
-    threading.Thread(target=lambda: (sys.stdin.read(), stop.set()), daemon=True).start()
-    while not stop.wait(0.01):
-        try:
-            written.add(client.create("/writes/", sequence=True).split("/")[-1])
-        except ConnectionLoss:
-            pass
+    return client
+
+
+def check(client):
+    """Checks that all writes that any writer has seen acknowledged are there."""
+    written = set(ACKNOWLEDGED.read_text().split())
     client.retry(client.sync, "/")
     assert written and written <= set(client.retry(client.get_children, "/writes"))
-    assert client.retry(client.exists, "/writer")
-    print(f"{len(written)} writes, none lost, in one session")
+    client.stop()
+    print(f"{len(written)} writes, none lost")
+
+
+def write(target):
+    """Writes until stdin ends, and checks that no write and no session was lost."""
+    client = connect(target)
+    client.add_listener(lambda state: print(state, flush=True))
+    own = client.create("/writer-", ephemeral=True, sequence=True)
+    client.ensure_path("/writes")
+    print("writing", flush=True)
+    stop = threading.Event()
+    threading.Thread(target=lambda: (sys.stdin.read(), stop.set()), daemon=True).start()
+    with ACKNOWLEDGED.open("a", buffering=1) as acknowledged:
+        while not stop.wait(0.02):
+            try:
+                acknowledged.write(client.create("/writes/", sequence=True).split("/")[-1] + "\n")
+            except ConnectionLoss:
+                pass
+    client.retry(client.set, own, b"the session is alive")
+    check(client)
 
 
 def ask(host, port, request, tls=False):
@@ -54,10 +74,18 @@ def intrude(host):
     probes = {"/livez", "/readyz", "/metrics", "/commands/ruok"}
     paths = probes | {"/ca", "/join", "/v1/nodes/app", "/console/api/overview"}
     paths |= {f"/commands/{name}" for name in ("dump", "conf", "cons", "srst", "snapshot")}
-    for port, allowed in ((18080, probes), (3888, {"/ca"}), (13888, {"/ca"})):
-        for path in paths:
-            status = ask(host, port, f"GET {path} HTTP/1.0\r\nAuthorization: ip\r\n\r\n".encode())
-            assert status.endswith(b"200") == (path in allowed), (port, path, status)
+    for path in paths:
+        request = f"GET {path} HTTP/1.0\r\nAuthorization: ip\r\n\r\n".encode()
+        assert ask(host, 18080, request).endswith(b"200") == (path in probes), path
+        for port in (3888, 13888):
+            for tls in (False, True):
+                assert not ask(host, port, request, tls).endswith(b"200"), (port, path)
+    for more in ({}, {"adopt": 1}, {"replace": 1}, {"secret": ""}):
+        guess = {"token": 1, "secret": "guess", "public_key": "", "names": ["client"], "peer_port": 1, "join_port": 2}
+        body = json.dumps(guess | more)
+        request = f"POST /join HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        for port in (3888, 13888):
+            assert ask(host, port, request, tls=True).endswith(b"403"), (port, more)
 
 
 async def proxy():
@@ -81,4 +109,10 @@ async def proxy():
     await asyncio.Event().wait()
 
 
-{"write": write, "intrude": intrude, "proxy": lambda: asyncio.run(proxy())}[sys.argv[1]](*sys.argv[2:])
+COMMANDS = {
+    "write": write,
+    "check": lambda target: check(connect(target)),
+    "intrude": intrude,
+    "proxy": lambda: asyncio.run(proxy()),
+}
+COMMANDS[sys.argv[1]](*sys.argv[2:])

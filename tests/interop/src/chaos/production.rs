@@ -53,8 +53,8 @@ pub(super) const ACTIONS: &[Fault] = &[
         operate(it, &["token create", "cert renew client-app.pem"])
     }),
     (
-        "operator: remove a server, and add it again",
-        remove_and_add,
+        "operator: turn a server into an observer, and back",
+        demote_and_promote,
     ),
     ("operator: let a server rejoin", rejoin),
 ];
@@ -152,7 +152,8 @@ fn operate(nemesis: &mut Nemesis, lines: &[&str]) -> Result<()> {
     lines.iter().try_for_each(|line| host.roo(line).map(drop))
 }
 
-fn remove_and_add(nemesis: &mut Nemesis) -> Result<()> {
+/// Removing the server would revoke its host for good.
+fn demote_and_promote(nemesis: &mut Nemesis) -> Result<()> {
     let roles = nemesis.await_complete()?;
     let (host, id) = (
         Host::of(&nemesis.cluster[roles.leader]),
@@ -163,9 +164,10 @@ fn remove_and_add(nemesis: &mut Nemesis) -> Result<()> {
         .lines()
         .find(|it| it.starts_with(&format!("server.{id}=")))
         .context("the server isn't a member")?;
-    host.roo(&format!("member remove {id}"))?;
+    let observer = line.replace(":participant", ":observer");
+    host.roo(&format!("member replace {id} {observer}"))?;
     nemesis.wait(0, 2_000);
-    host.roo(&format!("member add {line}")).map(drop)
+    host.roo(&format!("member replace {id} {line}")).map(drop)
 }
 
 fn rejoin(nemesis: &mut Nemesis) -> Result<()> {

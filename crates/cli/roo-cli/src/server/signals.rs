@@ -30,7 +30,7 @@ pub(super) struct ConfigSource<'a> {
     pub(super) log_level: LogLevel,
 }
 
-/// Handles a signal. Returns whether the server must stop.
+/// Handles a signal. Returns whether the server must stop or, after SIGHUP, restart.
 pub(super) fn handle_signal(
     signal: i32,
     server: &RunningServer,
@@ -41,7 +41,7 @@ pub(super) fn handle_signal(
             tracing::info!(signal, "stopping");
             return true;
         }
-        SIGHUP => config_source.reload(server),
+        SIGHUP => return config_source.reload(server),
         // Java servers print the stack traces of all threads on this signal.
         SIGQUIT => tracing::warn!(
             "ignored SIGQUIT: there is no JVM, so there is no thread dump; use the four-letter \
@@ -69,15 +69,20 @@ pub(super) fn exit_on_second_signal(mut signals: Signals) {
 }
 
 impl ConfigSource<'_> {
-    fn reload(&mut self, server: &RunningServer) {
+    /// Returns whether `--adopt` has changed the configuration, so that the server must restart.
+    fn reload(&mut self, server: &RunningServer) -> bool {
         let mut settings = Settings::default();
         let config = match configure(&mut settings, self.arguments) {
             Ok(config) => config,
             Err(error) => {
                 tracing::error!("received SIGHUP, but cannot reload the configuration: {error}");
-                return;
+                return false;
             }
         };
+        if config.pki.dir.is_some() && server.admin().config.pki.dir.is_none() {
+            tracing::info!("restarting as a host of `roo init`");
+            return true;
+        }
         for warning in &settings.warnings {
             tracing::warn!("{warning}");
         }
@@ -95,5 +100,6 @@ impl ConfigSource<'_> {
         if server.reload_certificates() {
             tracing::info!("reloading the certificates");
         }
+        false
     }
 }

@@ -3,10 +3,13 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use roo_testkit::servers::{four_letter_word, free_ports};
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::await_true;
+use roo_testkit::wire::{Client, ConnectRequest};
+use roo_tls::pki::{Authority, Validity};
 
 use crate::support::process::{Server, configure, roo};
 use crate::support::{Fixture, Output, args, command};
@@ -168,12 +171,80 @@ fn without_a_trust_store_the_authorities_of_the_system_count() {
     run("other/ca.pem").assert_err("unknown CA");
 }
 
+fn authority(dir: &Path) -> Authority {
+    let read = |name| fs::read_to_string(dir.join(name)).unwrap();
+    Authority::from_pem(&read("ca.pem"), &read("ca-key.pem")).unwrap()
+}
+
+/// The period between two days, counted from now.
+fn valid(from: i64, to: i64) -> Validity {
+    let [from, to] = [from, to].map(|day| {
+        let (now, offset) = (
+            SystemTime::UNIX_EPOCH
+                + Duration::from_secs(jiff::Timestamp::now().as_second().unsigned_abs()),
+            Duration::from_secs(day.unsigned_abs() * 86_400),
+        );
+        if day < 0 { now - offset } else { now + offset }
+    });
+    Validity { from, to }
+}
+
+/// Runs a command with the certificate of alice.
+fn as_alice(hosts: &str, dir: &Path, line: &str) -> Output {
+    let mut command = command(hosts, dir, &args(line));
+    command.env("ROO_CA", dir.join("ca.pem"));
+    Output::of(command.env("ROO_CERT", dir.join("client-alice.pem")))
+}
+
+#[test]
+fn doctor_names_an_expiring_client_until_it_uses_a_renewed_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    let (_fixture, hosts) = secure_server(path);
+    let issue = |valid| {
+        let issued = authority(path).client("alice", valid).unwrap();
+        fs::write(path.join("client-alice.pem"), issued.key_store()).unwrap();
+    };
+    let run = |line| as_alice(&hosts, path, line).out;
+    issue(valid(-361, 4));
+    assert_contains(
+        run("doctor"),
+        "WARNING: the certificate of the client CN=alice expires in 3d",
+    );
+    assert!(!run("status --json").contains("alice"));
+    issue(valid(-1, 365));
+    await_true("the warning ends", || !run("doctor").contains("alice"));
+}
+
+#[test]
+fn status_shows_who_still_uses_the_plain_port() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_fixture, hosts) = secure_server(dir.path());
+    let run = |line| as_alice(&hosts, dir.path(), line).out;
+    let json = || serde_json::from_str::<serde_json::Value>(&run("status --json")).unwrap();
+    assert_eq!(json()["plain_port"]["connections"], 0);
+    let plain = format!(
+        "127.0.0.1:{}",
+        json()["servers"][0]["status"]["client_port"]
+    );
+    let plain: std::net::SocketAddr = plain.parse().unwrap();
+    let _clients = [(); 2].map(|()| Client::connect(plain, &ConnectRequest::default()).unwrap());
+    assert_contains(
+        run("status"),
+        "The plain port still has 2 connections.\n  2 from 127.0.0.1\n",
+    );
+    assert_eq!(json()["plain_port"]["clients"][0]["address"], "127.0.0.1");
+}
+
 #[test]
 fn a_server_warns_before_its_certificates_expire_and_notices_their_renewal() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
     ok(path, &["ca"]);
-    ok(path, &["server", "127.0.0.1", "--days", "10"]);
+    let issued = authority(path)
+        .server(&["127.0.0.1"], valid(-355, 10))
+        .unwrap();
+    fs::write(path.join("server-127.0.0.1.pem"), issued.key_store()).unwrap();
     let (shown, ports) = (path.display(), free_ports(3).unwrap());
     let mut lines = format!(
         "secureClientPort={}\nsecureClientPortAddress=127.0.0.1\nsslQuorum=true\n\
@@ -191,12 +262,11 @@ fn a_server_warns_before_its_certificates_expire_and_notices_their_renewal() {
     fs::create_dir_all(path.join("data")).unwrap();
     fs::write(path.join("data/myid"), "1").unwrap();
     let server = Server::of(path);
-    server.await_log("the certificate for other servers expires soon");
+    server.await_log("the certificate for other servers expires in 9d");
     ok(path, &["renew", "server-127.0.0.1.pem", "--days", "51"]);
-    await_true("both metrics show the new certificate", || {
+    await_true("the metric shows the new certificate", || {
         let metrics = four_letter_word(server.address, "mntr").unwrap_or_default();
-        let is_new = |name| metrics.contains(&format!("zk_roo_{name}_days_left\t5"));
-        is_new("certificate") && is_new("peer_certificate")
+        metrics.contains("zk_roo_certificate_days_left\t5")
     });
 }
 

@@ -1,7 +1,10 @@
 //! `roo init`, `roo join`, `roo token` and `roo console`, with attacks on the join.
 
+mod adoption;
+mod credentials;
+
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -44,7 +47,9 @@ impl Host {
             .env("ROO_DIR", self.dir())
             .current_dir(&self.home)
             .args(args(line));
-        if line.starts_with("init") || line.starts_with("join") {
+        if line.contains("--adopt") {
+            command.arg(format!("--client-port={}", self.ports[0]));
+        } else if line.starts_with("init") || line.starts_with("join") {
             command.args([
                 "--host=127.0.0.1",
                 "-DforceSync=no",
@@ -139,9 +144,9 @@ fn commands_for_files_do_not_mistake_another_directory_for_the_hosts() {
     fs::create_dir(host.home.path().join("data")).unwrap();
     host.run("create /shop opened").assert_code(0);
     assert!(host.run("log show /shop").out.contains("opened"));
-    let advice = format!("`roo recover {}/zoo.cfg`", host.dir().display());
-    for line in ["recover", "recover zoo.cfg"] {
-        host.run(line).refused(2, &advice);
+    host.run("recover zoo.cfg").assert_out("nothing to recover");
+    for line in ["server --check", "server zoo.cfg --check"] {
+        host.run(line).assert_out(host.dir().to_str().unwrap());
     }
 
     drop(server);
@@ -173,19 +178,6 @@ fn a_joining_host_does_not_report_its_own_removal() {
 }
 
 #[test]
-fn a_removed_host_says_that_it_has_no_vote() {
-    let [a, b] = [(); 2].map(|()| Host::new());
-    let (_server, join) = a.init();
-    let joined = b.start(&join);
-    await_true("the join is complete", || {
-        b.dir().join("zoo.cfg").exists() && !b.dir().join("pending.json").exists()
-    });
-    a.run("member remove 2").assert_code(0);
-    drop(joined);
-    b.start(&join).await_log("this server has no vote");
-}
-
-#[test]
 fn bad_tokens_and_false_servers_leave_nothing_behind() {
     let [a, b, other] = [(); 3].map(|()| Host::new());
     let ((_server, join), _other) = (a.init(), other.init());
@@ -196,32 +188,14 @@ fn bad_tokens_and_false_servers_leave_nothing_behind() {
     b.is_refused(&at(other.ports[2]), "doesn't belong to the ensemble");
     other.run(&join).refused(2, "belongs to another ensemble");
 
-    // This one has the right CA's certificate, but another CA has signed its own.
-    let impostor = TcpListener::bind("127.0.0.1:0").unwrap();
-    let victim = b.start(&at(impostor.local_addr().unwrap().port()));
-    let _relays = [a.ports[2], other.ports[2]].map(|port| {
-        let (near, far) = (
-            impostor.accept().unwrap().0,
-            TcpStream::connect(("127.0.0.1", port)).unwrap(),
-        );
-        [
-            (near.try_clone().unwrap(), far.try_clone().unwrap()),
-            (far, near),
-        ]
-        .map(|(mut from, mut to)| {
-            std::thread::spawn(move || {
-                std::io::copy(&mut from, &mut to)
-                    .and_then(|_| to.shutdown(std::net::Shutdown::Write))
-            })
-        })
-    });
-    victim.ended().assert_code(1).assert_err("isn't trusted");
-
     a.run("token revoke 1").assert_code(0);
     b.is_refused(&join, "revoked");
     a.run("cert client app").assert_code(0);
     for line in [
         "token create",
+        "cert list",
+        "cert revoke app",
+        "get /zookeeper/config/credentials",
         "delete /zookeeper/config/join",
         "member remove 1",
         "session list",
@@ -328,21 +302,23 @@ fn the_names_of_servers_and_of_the_superuser_stay_apart() {
 }
 
 #[test]
-fn a_certificate_for_another_host_stays_out_of_use_on_the_client_port() {
+fn a_server_replaces_a_swapped_certificate_and_signs_nothing_from_it() {
     let a = Host::new();
-    let (server, _) = a.init();
-    a.run("cert server elsewhere").assert_code(0);
+    let _server = a.init();
+    a.run("cert server elsewhere").refused(2, "roo join");
+    a.run("cert ca --dir forger").assert_code(0);
+    a.run("cert server --dir forger elsewhere").assert_code(0);
     fs::rename(
-        a.home.path().join("server-elsewhere.pem"),
+        a.home.path().join("forger/server-elsewhere.pem"),
         a.dir().join("server.pem"),
     )
     .unwrap();
-
-    server.await_log("cannot use the new certificates");
-    // The second error shows that the round with the first one is over.
-    fs::remove_file(a.dir().join("server.pem")).unwrap();
-    server.await_log("ssl.keyStore.location: cannot read");
-    a.run("ls /").assert_code(0);
+    await_true("the certificate is replaced", || {
+        !a.run("cert show ensemble/server.pem")
+            .out
+            .contains("elsewhere")
+    });
+    await_true("it's in use", || a.run("ls /").out.contains("zookeeper"));
 }
 
 #[test]

@@ -137,7 +137,7 @@ impl ServerLink {
                 });
                 Failure::failed(format!(
                     "{name} refuses: {why}. To log in, set ROO_AUTH=digest:super:PASSWORD, for example; \
-                     after `roo init`, use the credentials from `roo cert client operator`"
+                     after `roo init`, use the credentials from `roo cert client NAME --operator`"
                 ))
             }
             _ => Failure::from(error.clone()),

@@ -1,69 +1,117 @@
 //! `roo cert client`: an application's credentials in PEM and PKCS12, with the settings that use them.
 
+use std::fs;
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use roo_credentials::host_dir::CA;
 use roo_credentials::random_text;
 use roo_proto::ensemble::host_and_port;
+use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_status::probe::client_addresses;
 use roo_tls::describe;
-use roo_tls::pki::Validity;
+use roo_tls::pki::{IssuedCertificate, Validity};
 use serde_json::json;
 
 use super::identity::{admit, superuser_note};
-use super::private_file::replace;
+use super::private_file::{Owner, replace};
 use super::{
-    PRIVATE_MODE, PUBLIC_MODE, absolute, create_dir, create_file, date, ensemble_config,
-    issuance_error, load_authority, rfc3339,
+    PRIVATE_MODE, PUBLIC_MODE, Signer, absolute, create_dir, create_file, date, ensemble_config,
+    issuance_error, read, rfc3339,
 };
 
 const NETTY: &str = "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty";
 
-pub(super) fn issue(dir: &Path, name: &str, validity: Validity, out: &mut Output) -> Result<()> {
-    let authority = load_authority(dir)?;
-    let issued = authority.client(name, validity).map_err(issuance_error)?;
-    let identity = describe(&issued.certificates)?;
-    let file = admit(dir, name, &identity)?;
-    create_dir(dir)?;
-    if !dir.join(CA).exists() {
-        create_file(&dir.join(CA), authority.certificate(), PUBLIC_MODE)?;
+/// Writes the CAs that clients must trust beside `pem`, if they are missing or have changed.
+fn write_bundle(signer: &Signer, pem: &Path) -> Result<()> {
+    let (file, bundle) = (pem.with_file_name(CA), signer.bundle());
+    if let Ok(old) = read(&file) {
+        if old == bundle || signer.ensemble.is_none() {
+            return Ok(());
+        }
+        fs::remove_file(&file).with_context(|| format!("cannot replace {}", file.display()))?;
     }
-    let [pem, p12, cfg, properties] =
-        ["pem", "p12", "cfg", "properties"].map(|it| absolute(&file.with_extension(it)));
-    let (ca, password, servers) = (
-        absolute(&dir.join(CA)),
-        random_text()?,
-        ensemble_addresses(dir),
-    );
-    let stores = |names| store_settings(names, &p12, &password);
-    let java = format!(
-        "zookeeper.client.secure=true\n{NETTY}\n{}",
-        stores(["keyStore", "trustStore"])
-    );
-    let server_line = servers
-        .as_ref()
-        .map(|it| format!("server={it}\n"))
-        .unwrap_or_default();
-    let roo = format!(
-        "{server_line}ca={CA}\ncert={}\n",
-        file.file_name().unwrap_or_default().display()
-    );
+    create_file(&file, bundle, PUBLIC_MODE)
+}
+
+/// Writes the files that go with the PEM file `pem`, and returns the password of the PKCS12 file. With the
+/// `password` of existing settings, those stay as they are.
+pub(super) fn write_other_formats(
+    signer: &Signer,
+    issued: &IssuedCertificate,
+    (dir, pem): (&Path, &Path),
+    password: Option<String>,
+    owner: Option<Owner>,
+) -> Result<String> {
+    write_bundle(signer, pem)?;
+    let (has_settings, p12) = (password.is_some(), absolute(&pem.with_extension("p12")));
+    let password = password.map_or_else(random_text, Ok)?;
     // Files with these names may have been planted, so their owners don't get the new ones.
     replace(
         p12.as_ref(),
-        &issued.pkcs12(authority.certificate(), &password)?,
-        None,
+        &issued.pkcs12(&signer.bundle(), &password)?,
+        owner,
     )?;
-    replace(properties.as_ref(), java.as_bytes(), None)?;
-    replace(cfg.as_ref(), roo.as_bytes(), None)?;
+    if !has_settings {
+        let servers = ensemble_addresses(dir)
+            .map(|it| format!("server={it}\n"))
+            .unwrap_or_default();
+        let roo = format!(
+            "{servers}ca={CA}\ncert={}\n",
+            pem.file_name().unwrap_or_default().display()
+        );
+        replace(&pem.with_extension("cfg"), roo.as_bytes(), owner)?;
+        replace(
+            &pem.with_extension("properties"),
+            java_settings(&p12, &password).as_bytes(),
+            owner,
+        )?;
+    }
+    Ok(password)
+}
+
+fn java_settings(p12: &str, password: &str) -> String {
+    let stores = store_settings(["keyStore", "trustStore"], p12, password);
+    format!("zookeeper.client.secure=true\n{NETTY}\n{stores}")
+}
+
+pub(super) fn issue(
+    dir: &Path,
+    name: &str,
+    is_operator: bool,
+    validity: Validity,
+    out: &mut Output,
+) -> Result<()> {
+    let signer = Signer::open(dir)?;
+    ensure!(
+        !is_operator || signer.ensemble.is_some(),
+        Failure::usage(
+            "--operator is for an ensemble of `roo init`; elsewhere, set X509AuthenticationProvider.superUser"
+        )
+    );
+    let issued = signer
+        .authority
+        .client(name, validity)
+        .map_err(issuance_error)?;
+    let identity = describe(&issued.certificates)?;
+    let file = admit(dir, name, &identity)?;
+    create_dir(dir)?;
+    signer.record(&identity, None, is_operator)?;
+    let password = write_other_formats(&signer, &issued, (dir, &file), None, None)?;
+    let [pem, p12, cfg, properties] =
+        ["pem", "p12", "cfg", "properties"].map(|it| absolute(&file.with_extension(it)));
+    let (ca, servers, java) = (
+        absolute(&dir.join(CA)),
+        ensemble_addresses(dir),
+        java_settings(&p12, &password),
+    );
     create_file(&file, issued.key_store(), PRIVATE_MODE)?;
 
-    let (id, note) = (&identity.subject, superuser_note(dir, &identity));
+    let (id, note) = (&identity.subject, superuser_note(is_operator));
     let (hosts, kafka) = (
         servers.as_deref().unwrap_or("HOST:2281"),
-        stores(["keystore", "truststore"]),
+        store_settings(["keystore", "truststore"], &p12, &password),
     );
     let text = format!(
         "{}: valid until {}; copy it, the files with the same name and {CA} to the client

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use roo_credentials::host_dir::{HostDir, OPERATOR_NAME, OPERATOR_SUBJECT, SERVER};
+use roo_credentials::host_dir::{OPERATOR_NAME, OPERATOR_SUBJECT, SERVER};
 use roo_shell::failure::Failure;
 use roo_tls::{Description, describe, hosts_overlap};
 
 use super::private_file::PrivateFile;
-use super::{already_exists_error, ensemble_config, uses_ensemble_ca};
+use super::{already_exists_error, ensemble_config, signing_host};
 
 /// `server` or `client`, as in the names of the subcommands and the files.
 pub(super) fn kind(certificate: &Description) -> &'static str {
@@ -34,15 +34,9 @@ pub(super) fn file_name(certificate: &Description) -> String {
     format!("{}-{name}.pem", kind(certificate))
 }
 
-/// What to print after the subject: whether it's the superuser of this host's ensemble.
-pub(super) fn superuser_note(dir: &Path, certificate: &Description) -> &'static str {
-    if certificate.subject == OPERATOR_SUBJECT
-        && uses_ensemble_ca(dir, &HostDir::from_environment())
-    {
-        ", the superuser"
-    } else {
-        ""
-    }
+/// What to print after the subject.
+pub(super) const fn superuser_note(is_operator: bool) -> &'static str {
+    if is_operator { ", a superuser" } else { "" }
 }
 
 /// Checks that a new certificate, which was requested for `name`, gives no more rights than that name
@@ -62,11 +56,15 @@ pub(super) fn admit(dir: &Path, name: &str, new: &Description) -> Result<PathBuf
         )
     );
     // Servers can log in as clients, too.
+    let is_reserved = match signing_host(dir) {
+        Some(_) => short.split('@').next() == Some(OPERATOR_NAME),
+        None => new.subject == OPERATOR_SUBJECT && (name != OPERATOR_NAME || new.is_for_servers),
+    };
     ensure!(
-        new.subject != OPERATOR_SUBJECT || (name == OPERATOR_NAME && !new.is_for_servers),
+        !is_reserved,
         refuse(&format!(
-            "{OPERATOR_SUBJECT} is the superuser of `roo init`; choose another name, or run \
-             `roo cert client {OPERATOR_NAME}` for the superuser's credentials"
+            "{OPERATOR_NAME} is the superuser on the hosts of `roo init`; choose another name, and add \
+             --operator for a superuser's credentials"
         ))
     );
     // Between servers, a client's common name counts as a host name.
@@ -79,7 +77,10 @@ pub(super) fn admit(dir: &Path, name: &str, new: &Description) -> Result<PathBuf
         )));
     }
     let file = dir.join(file_name(new));
-    let advice = format!("replace it with roo cert renew {}", file.display());
+    let advice = format!(
+        "replace it with roo cert renew {}, or delete it if it was revoked",
+        file.display()
+    );
     ensure!(
         file.symlink_metadata().is_err(),
         already_exists_error(&file, &advice)
@@ -101,8 +102,7 @@ fn hosts_of_other_kind(dir: &Path, new: &Description) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut files = Vec::from_iter(entries.map(|it| it.path()));
     files.retain(|it| it.extension().is_some_and(|it| it == "pem"));
-    let host = HostDir::from_environment();
-    files.extend(uses_ensemble_ca(dir, &host).then(|| host.path(SERVER)));
+    files.extend(signing_host(dir).map(|host| host.path(SERVER)));
     let certificates = files
         .iter()
         .filter_map(|it| describe(&PrivateFile::read(it).ok()?.text).ok())

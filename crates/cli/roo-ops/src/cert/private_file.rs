@@ -21,7 +21,7 @@ pub(super) struct PrivateFile {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Owner {
+pub(crate) struct Owner {
     pub(super) user: u32,
     group: u32,
 }
@@ -53,7 +53,7 @@ impl PrivateFile {
 
 /// Atomically puts a new file at `path`, so a link there doesn't get the content. Only its owner can
 /// read it: `owner` if root calls this with one, and otherwise the caller.
-pub(super) fn replace(path: &Path, content: &[u8], owner: Option<Owner>) -> Result<()> {
+pub(crate) fn replace(path: &Path, content: &[u8], owner: Option<Owner>) -> Result<()> {
     let write = || {
         let mut file = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
         file.write_all(content)?;

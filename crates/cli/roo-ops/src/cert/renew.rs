@@ -6,23 +6,25 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use roo_credentials::host_dir::{OPERATOR_NAME, OPERATOR_SUBJECT};
+use roo_credentials::host_dir::OPERATOR_SUBJECT;
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
-use roo_tls::Description;
-use roo_tls::pki::{Authority, PkiError, Validity};
+use roo_shell::terminal;
+use roo_tls::pki::{IssuedCertificate, Validity};
+use roo_tls::{Description, describe};
 use serde_json::json;
 
+use super::client::write_other_formats;
 use super::identity::{file_name, kind, superuser_note};
 use super::private_file::{Owner, PrivateFile, replace};
-use super::{absolute, date, days_parser, load_authority, now, rfc3339};
+use super::{Signer, absolute, date, days_parser, now, rfc3339};
 
 #[derive(Args, Debug)]
 pub(super) struct RenewArguments {
     /// Files written by `roo cert server` or `roo cert client`
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Require this client's certificate, whatever the file's name; needed for the operator's
+    /// Require this client's certificate, whatever the file's name; needed for an operator's
     #[arg(long, value_name = "NAME", conflicts_with = "as_server")]
     as_client: Option<String>,
     /// Require this server's certificate, whatever the file's name
@@ -36,33 +38,55 @@ pub(super) struct RenewArguments {
 /// A renewed certificate that hasn't been written yet.
 struct Renewal {
     identity: Description,
-    key_store: String,
-    pkcs12: Option<Vec<u8>>,
+    is_operator: bool,
+    issued: IssuedCertificate,
+    /// That of the existing PKCS12 file.
+    password: Option<String>,
     /// Who had the old key. If root renews a server's file, the server must still be able to read it.
     owner: Owner,
 }
 
 /// Replaces each file by one with a new key and certificate. If one is refused, none is changed.
 pub(super) fn run(dir: &Path, arguments: &RenewArguments, out: &mut Output) -> Result<()> {
-    let (authority, validity) = (load_authority(dir)?, Validity::days(now(), arguments.days));
+    let (signer, validity) = (Signer::open(dir)?, Validity::days(now(), arguments.days));
     let mut renewals = Vec::new();
     for file in &arguments.files {
-        let renewal = prepare(file, arguments, &authority, validity).map_err(|error| {
-            Failure::usage(format!("cannot renew {}: {error:#}", file.display()))
+        let renewal = prepare(file, arguments, &signer, validity).map_err(|error| {
+            Failure::usage(format!(
+                "cannot renew {}: {error:#}. No file was changed",
+                file.display()
+            ))
         })?;
         renewals.push((file, renewal));
     }
     for (file, renewal) in renewals {
         let (identity, owner) = (&renewal.identity, Some(renewal.owner));
-        if let Some(pkcs12) = &renewal.pkcs12 {
-            replace(&file.with_extension("p12"), pkcs12, owner)?;
+        signer.record(
+            &describe(&renewal.issued.certificates)?,
+            Some(identity),
+            renewal.is_operator,
+        )?;
+        if !identity.is_for_servers {
+            if renewal.password.is_none() {
+                terminal::print_stderr(format_args!(
+                    "roo: the PKCS12 file has a new password, which is in {}",
+                    file.with_extension("properties").display()
+                ));
+            }
+            write_other_formats(
+                &signer,
+                &renewal.issued,
+                (dir, file),
+                renewal.password,
+                owner,
+            )?;
         }
-        replace(file, renewal.key_store.as_bytes(), owner)?;
+        replace(file, renewal.issued.key_store().as_bytes(), owner)?;
         let text = format!(
             "{}: renewed for {}{}; valid until {}",
             file.display(),
             identity_text(identity),
-            superuser_note(dir, identity),
+            superuser_note(renewal.is_operator),
             date(validity.to)
         );
         let object = json!({
@@ -77,36 +101,43 @@ pub(super) fn run(dir: &Path, arguments: &RenewArguments, out: &mut Output) -> R
 fn prepare(
     file: &Path,
     arguments: &RenewArguments,
-    authority: &Authority,
+    signer: &Signer,
     validity: Validity,
 ) -> Result<Renewal> {
     let PrivateFile { text, owner } = match PrivateFile::read(file) {
         Ok(old) => old,
-        Err(error) => bail!("{error}; name the file with the certificate and its key"),
+        Err(error) => bail!(
+            "{error}; name the file with the certificate and its key or, if it's gone, run `roo cert client NAME`"
+        ),
     };
-    let refuse = |reason: PkiError| {
+    let refuse = |reason: anyhow::Error| {
         Failure::usage(format!(
             "{reason}; check the file with `roo cert show` and the CA in --dir, or delete the file \
              and create a new certificate"
         ))
     };
-    let old = authority.verify(&text).map_err(refuse)?;
+    let (old, is_operator) = signer.verify(&text).map_err(refuse)?;
     let identity = old.description().clone();
-    check_requested(file, arguments, &identity)?;
-    let issued = authority.renew(&old, validity).map_err(refuse)?;
-    let pkcs12 = pkcs12_password(file, owner)?
-        .map(|password| issued.pkcs12(authority.certificate(), &password))
-        .transpose()?;
+    check_requested(file, arguments, &identity, is_operator)?;
     Ok(Renewal {
         identity,
-        key_store: issued.key_store(),
-        pkcs12,
+        is_operator,
+        issued: signer
+            .authority
+            .renew(&old, validity)
+            .map_err(|it| refuse(it.into()))?,
+        password: pkcs12_password(file, owner)?,
         owner,
     })
 }
 
 /// Checks that the command line names this identity, with an option or else with the file's name.
-fn check_requested(file: &Path, arguments: &RenewArguments, found: &Description) -> Result<()> {
+fn check_requested(
+    file: &Path,
+    arguments: &RenewArguments,
+    found: &Description,
+    is_operator: bool,
+) -> Result<()> {
     let (identity, found_kind) = (identity_text(found), kind(found));
     let client = arguments.as_client.as_ref().map(|name| ("client", name));
     let server = arguments.as_server.as_ref().map(|name| ("server", name));
@@ -127,9 +158,9 @@ fn check_requested(file: &Path, arguments: &RenewArguments, found: &Description)
     );
     // A pattern such as client-*.pem also matches a file that somebody has planted.
     ensure!(
-        found.subject != OPERATOR_SUBJECT,
-        "{OPERATOR_SUBJECT} is the superuser of `roo init`; if the file is yours, renew it on its \
-         own with --as-{found_kind} {OPERATOR_NAME}"
+        !is_operator && found.subject != OPERATOR_SUBJECT,
+        "it belongs to a superuser; if you expected that, renew it on its own with --as-{found_kind} {}",
+        found.common_name.as_ref().unwrap_or(&found.subject)
     );
     Ok(())
 }

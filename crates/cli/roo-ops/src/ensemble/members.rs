@@ -116,6 +116,8 @@ pub fn run(
         } => (Some(old_id), Some(new), options),
     };
     let connect = options.connect.merge(global_options);
+    let has_registry =
+        connect.options()?.tls().is_some() && connect.run(crate::registry::read).is_ok();
     let (servers, is_static) = connect::block_on(change(remove, add.as_deref(), &connect))?;
     let mut text = format!("The ensemble now has these members:\n{servers}");
     if is_static {
@@ -124,8 +126,21 @@ pub fn run(
              server that loses its data can start a second ensemble.",
         );
     }
+    if let Some(id) =
+        remove.filter(|id| has_registry && !servers.contains(&format!("server.{id}=")))
+    {
+        text.push_str(&revocation_note(id));
+    }
     let lines: Vec<&str> = servers.lines().collect();
     Output::new(out.is_json() || options.json).result(text, &json!({ "servers": lines }))
+}
+
+/// A further line about a server that was removed from an ensemble of `roo init`.
+pub(crate) fn revocation_note(id: i64) -> String {
+    format!(
+        "\nServer {id} is shut out, but its disk has the CA's key. If you can't erase it, replace the CA: \
+         `roo cert rotate begin`."
+    )
 }
 
 /// Returns the fields of [`MemberProgress::Done`].

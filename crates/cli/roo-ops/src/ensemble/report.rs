@@ -14,6 +14,7 @@ use roo_shell::terminal;
 use roo_status::health::EnsembleHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::plain_port::PlainPort;
 use super::state_file::{self, EnsembleDir};
 use super::{survey, view};
 
@@ -92,7 +93,7 @@ pub(super) fn run(
     connect.server = connect.server.or(arguments.servers);
     let target = match local_ensemble(&folder, dir.is_some(), &connect)? {
         Some(state) => Target::Folder(folder, state),
-        None => Target::Servers(Box::new(connect)),
+        None => Target::Servers(Box::new(connect.clone())),
     };
     let (out, is_watching) = (&mut Output::new(arguments.json), arguments.watch);
     let status = connect::block_on(async {
@@ -100,7 +101,8 @@ pub(super) fn run(
             return watch(&target, out).await;
         }
         let status = target.survey().await?;
-        terminal::print_text(&format_status(&status, out))?;
+        let plain = PlainPort::list(&status, &connect).await;
+        terminal::print_text(&format_status(&status, plain, out))?;
         Ok(status)
     })?;
     exit_with(status.verdict.exit_code())
@@ -159,12 +161,13 @@ fn local_ensemble(
     }))
 }
 
-fn format_status(status: &EnsembleHealth, out: &mut Output) -> String {
+fn format_status(status: &EnsembleHealth, plain: Option<PlainPort>, out: &mut Output) -> String {
     if out.is_json() {
-        let object = view::to_json(status).to_string();
-        terminal::escape_json(&object).into_owned() + "\n"
+        let mut object = view::to_json(status);
+        object["plain_port"] = serde_json::json!(plain);
+        terminal::escape_json(&object.to_string()).into_owned() + "\n"
     } else {
-        view::text(status)
+        view::text(status) + &plain.map(|it| it.to_string()).unwrap_or_default()
     }
 }
 
@@ -186,7 +189,7 @@ async fn watch(target: &Target, out: &mut Output) -> Result<EnsembleHealth, Fail
                 None => return Err(Failure::new(Exit::Interrupted, "")),
             },
         };
-        let text = format_status(&status, out);
+        let text = format_status(&status, PlainPort::count(&status), out);
         if redraws {
             // ANSI codes: `H` moves to the top left, `K` clears the rest of a line, and `J` the
             // rest of the screen.

@@ -128,7 +128,10 @@ async fn add_member_reports(
     let seeds = given.iter().filter_map(|report| report.address.clone());
     let seeds: Vec<NamedServer> = seeds.map(NamedServer::from_address).collect();
     let statuses = given.iter().filter_map(|it| Some(&it.probed()?.status));
+    let without_tls = servers_without_tls(&given);
     let ensemble = with_reported_ports(ensemble, statuses);
+    let plain = FourLetterClient::plain();
+    let plain_addresses = members(&ensemble, &seeds, &plain);
     let (mut reports, mut to_query, mut addressless) = (Vec::new(), Vec::new(), Vec::new());
     for (id, address) in members(&ensemble, &seeds, four_letter) {
         let (id, name) = (Some(id.0), id.0.to_string());
@@ -137,6 +140,24 @@ async fn add_member_reports(
                 name,
                 ..given.remove(index)
             }),
+            // During an adoption, some servers have no TLS port yet.
+            (None, _)
+                if four_letter.is_encrypted()
+                    && let Some((_, Some(address))) = plain_addresses
+                        .iter()
+                        .find(|(it, _)| Some(it.0) == id && without_tls.contains(&it.0)) =>
+            {
+                reports.push(
+                    query_server(
+                        NamedServer {
+                            name,
+                            address: address.clone(),
+                        },
+                        &plain,
+                    )
+                    .await,
+                );
+            }
             (None, Some(address)) => to_query.push(NamedServer { name, address }),
             (None, None) => {
                 let error = ProbeErrorKind::Unreachable.error("its client port is unknown");
@@ -146,15 +167,7 @@ async fn add_member_reports(
     }
     for member in to_query {
         // Servers that didn't report an id are identified by their addresses.
-        let mut matching = None;
-        for (index, report) in given.iter().enumerate() {
-            let address = report.address.as_deref().unwrap_or_default();
-            if reported_id(report).is_none() && is_same_server(address, &member.address).await {
-                matching = Some(index);
-                break;
-            }
-        }
-        reports.push(match matching {
+        reports.push(match find_by_address(&given, &member.address).await {
             Some(index) => ServerReport {
                 name: member.name,
                 ..given.remove(index)
@@ -175,6 +188,29 @@ async fn add_member_reports(
         reports.push(report);
     }
     reports
+}
+
+/// The servers that only have a plain port, according to their peers.
+fn servers_without_tls(reports: &[ServerReport]) -> Vec<i64> {
+    let peers = reports
+        .iter()
+        .filter_map(|it| it.probed()?.ensemble_status())
+        .flat_map(|it| &it.peers);
+    peers
+        .filter(|it| it.client_port.is_some() && it.secure_client_port.is_none())
+        .filter_map(|it| it.id)
+        .collect()
+}
+
+async fn find_by_address(reports: &[ServerReport], address: &str) -> Option<usize> {
+    for (index, report) in reports.iter().enumerate() {
+        if reported_id(report).is_none()
+            && is_same_server(report.address.as_deref().unwrap_or_default(), address).await
+        {
+            return Some(index);
+        }
+    }
+    None
 }
 
 fn reported_id(report: &ServerReport) -> Option<i64> {

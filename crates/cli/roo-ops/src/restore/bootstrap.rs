@@ -7,6 +7,7 @@
 //! start.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -19,10 +20,12 @@ use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_shell::shell::commit_file;
 use roo_shell::terminal;
+use roo_state::state::State;
 use roo_status::probe::{ProbedStatus, has_no_data};
 use roo_store::data_dir::VERSION_DIR;
+use roo_store::disk::Disk;
 use roo_store::meta;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::new_ensemble;
 use crate::backup_source::{BackupSource, MomentArguments, summary, summary_json};
@@ -69,7 +72,9 @@ impl BootstrapArguments {
             let object = json!({ "restored": null, "reason": reason });
             return out.result(format_args!("nothing was restored: {reason}"), &object);
         }
-        let (summary, object) = restore(data_dir, source, when)?;
+        let mut replay = source.read_for_restore(when.moment())?;
+        let (summary, object) = (summary(&replay), summary_json(&replay));
+        install(&mut replay.state, data_dir, &source.keys.disk()?)?;
         out.result(
             format_args!("restored {summary}"),
             &json!({ "restored": object }),
@@ -136,29 +141,21 @@ fn has_data(probed: &ProbedStatus) -> bool {
     probed.is_serving() || logged.max(probed.status.zxid) > Some(Zxid::ZERO)
 }
 
-/// Restores the backup into `data_dir` through a staging directory, and returns a summary as text
-/// and as JSON. If this is interrupted, the next run starts over.
-fn restore(
-    data_dir: &Path,
-    source: &BackupSource,
-    when: &MomentArguments,
-) -> Result<(String, Value)> {
-    let mut replay = source.read_for_restore(when.moment())?;
-    let summary = (summary(&replay), summary_json(&replay));
+/// Writes a restored state to `data_dir` through a staging directory. If this is interrupted, the next run
+/// starts over.
+pub(crate) fn install(state: &mut State, data_dir: &Path, disk: &Arc<dyn Disk>) -> Result<()> {
     let staging = data_dir.join(STAGING_DIR);
     let error_context = || format!("cannot restore into {}", data_dir.display());
     if staging.exists() {
         fs::remove_dir_all(&staging).with_context(error_context)?;
     }
-    let disk = source.keys.disk()?;
     disk.create_dir_all(&staging).with_context(error_context)?;
-    new_ensemble::require_disk_space(&replay.state, &staging, 1, disk.as_ref())?;
-    new_ensemble::write(&mut replay.state, &staging, &[], &disk)?;
+    new_ensemble::require_disk_space(state, &staging, 1, disk.as_ref())?;
+    new_ensemble::write(state, &staging, &[], disk)?;
     // Move the snapshot's directory last: its presence tells the next run that the restore is
     // complete.
     for name in [meta::NAME, VERSION_DIR] {
         commit_file(&staging.join(name), &data_dir.join(name)).with_context(error_context)?;
     }
-    fs::remove_dir_all(&staging).with_context(error_context)?;
-    Ok(summary)
+    fs::remove_dir_all(&staging).with_context(error_context)
 }

@@ -1,18 +1,15 @@
 //! The joining host's side of [`roo_credentials::join`].
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use hyper::http::request::{Builder, Request};
-use roo_credentials::host_dir::HostDir;
-use roo_credentials::join::{Grant, JoinRequest, Token, hash};
+use hyper::http::request::Request;
+use roo_credentials::join::{Grant, JoinRequest, Token};
 use roo_shell::failure::{Exit, Failure, Result};
 use roo_shell::terminal;
 use roo_status::probe::ProbeErrorKind;
-use roo_tls::{ClientTls, StoreSettings, TlsSettings};
+use roo_tls::{ClientTls, Pinning, TlsSettings};
 use serde_json::json;
-use tempfile::NamedTempFile;
 
 use super::POLL_INTERVAL;
 use crate::servers::FourLetterClient;
@@ -25,28 +22,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn send(
     token: &Token,
     request: &JoinRequest,
-    dir: &HostDir,
     may_be_counted: &mut bool,
 ) -> Result<Grant> {
+    let settings = TlsSettings {
+        pinning: Some(Pinning::Keys(token.keys.clone())),
+        checks_server_names: false,
+        ..TlsSettings::default()
+    };
+    let tls = ClientTls::load(settings).context("cannot use TLS")?.0;
+    let client = FourLetterClient::encrypted(tls).with_timeout(REQUEST_TIMEOUT);
     let (began, mut reported) = (Instant::now(), Vec::new());
     loop {
         let mut failures = Vec::new();
         for server in &token.servers {
-            let client = match pinned_client(server, token, dir).await {
-                Ok(client) => client,
-                Err(failure) => {
-                    failures.push(failure);
-                    continue;
-                }
-            };
-            match http(
-                &client.with_timeout(REQUEST_TIMEOUT),
-                server,
-                Request::post("/join"),
-                &json!(request).to_string(),
-            )
-            .await
-            {
+            match post(&client, server, request).await {
                 Ok((200, body)) => {
                     *may_be_counted = true;
                     return Ok(serde_json::from_str(&body)
@@ -79,48 +68,19 @@ fn unavailable(server: &str, why: &str) -> Failure {
     Failure::new(Exit::NoConnection, format!("{server}: {why}"))
 }
 
-/// Fetches the CA's certificate, and returns a client that trusts only this CA.
-async fn pinned_client(server: &str, token: &Token, dir: &HostDir) -> Result<FourLetterClient> {
-    let (status, ca) = http(&FourLetterClient::plain(), server, Request::get("/ca"), "").await?;
-    if matches!(status, 0 | 503) {
-        return Err(unavailable(
-            server,
-            "it has no leader, or isn't a join port",
-        ));
-    }
-    if hash(&ca) != token.ca_hash {
-        return Err(Failure::failed(format!(
-            "{server} doesn't belong to the ensemble that has issued the token"
-        )));
-    }
-    let load = || {
-        let mut file = NamedTempFile::new_in(&dir.0)?;
-        file.write_all(ca.as_bytes())?;
-        anyhow::Ok(
-            ClientTls::load(TlsSettings {
-                trust_store: Some(StoreSettings::at(file.path())),
-                ..TlsSettings::default()
-            })?
-            .0,
-        )
-    };
-    Ok(FourLetterClient::encrypted(
-        load().context("cannot use the CA's certificate")?,
-    ))
-}
-
 /// Returns the status and the body.
-async fn http(
+async fn post(
     client: &FourLetterClient,
     server: &str,
-    request: Builder,
-    body: &str,
+    request: &JoinRequest,
 ) -> Result<(u16, String)> {
     client
-        .http(server, request, body)
+        .http(server, Request::post("/join"), &json!(request).to_string())
         .await
         .map_err(|error| match error.kind {
             ProbeErrorKind::Unreachable => unavailable(server, &error.message),
-            _ => Failure::failed(format!("{server} isn't trusted: {error}")),
+            _ => Failure::failed(format!(
+                "{server} doesn't belong to the ensemble that has issued the token: {error}"
+            )),
         })
 }

@@ -1,6 +1,5 @@
 //! `roo token`: creates, lists and revokes the tokens for `roo join`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,11 +7,11 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use roo_client::{Acl, Client, ErrorKind, NodeKind, Version};
-use roo_credentials::host_dir::{HostDir, OPERATOR_SUBJECT};
-use roo_credentials::join::{REGISTRY_PATH, Registry, Token, hash};
+use roo_credentials::host_dir::{CONFIG, HostDir};
+use roo_credentials::join::{TOKENS_PATH, Token, Tokens};
 use roo_credentials::random_text;
-use roo_proto::acl::PERM_ALL;
-use roo_proto::ensemble::host_and_port;
+use roo_proto::ensemble::{host_and_port, is_wildcard};
+use roo_proto::ids::ServerId;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Failure, Result};
 use roo_shell::output::Output;
@@ -20,7 +19,7 @@ use roo_status::probe::parse_list;
 use roo_units::{count, parse_duration};
 use serde_json::json;
 
-const NOT_OPERATOR: &str = "tokens need the operator's credentials: run this on a host of `roo init`, as root or as the server's user";
+use crate::registry::{self, explain};
 
 /// Arguments of `roo token`.
 #[derive(Args, Debug)]
@@ -63,10 +62,10 @@ pub(super) struct CreateOptions {
 }
 
 impl CreateOptions {
-    /// For the token of `roo init`, which completes an ensemble of three.
-    pub(super) fn first(token_file: Option<&Path>) -> Self {
+    /// For the token of `roo init`.
+    pub(super) fn first(uses: u8, token_file: Option<&Path>) -> Self {
         Self {
-            uses: 2,
+            uses,
             ttl: Duration::from_secs(3600),
             token_file: token_file.map(Into::into),
         }
@@ -84,8 +83,7 @@ pub fn run(
             connect::block_on(create(&connect.merge(global_options), &options, out))
         }
         Command::List(connect) => connect.merge(global_options).run(async |client| {
-            let mut tokens = read(client).await?.0.tokens;
-            tokens.retain(|_, it| it.expires_at > Timestamp::now().as_millisecond());
+            let tokens = read(client).await?.0.tokens;
             let rows = tokens.iter().map(|(id, it)| {
                 (
                     id,
@@ -118,6 +116,46 @@ fn time(ms: i64) -> String {
         .to_string()
 }
 
+/// Records a new token. Also returns whether members are waiting to be adopted.
+async fn issue(client: &Client, uses: u8, expires_at: i64) -> Result<(Token, bool)> {
+    let registry = registry::read(client).await?;
+    let ensemble =
+        parse_list(&String::from_utf8_lossy(&client.config().await?.data)).unwrap_or_default();
+    let (keys, servers): (_, Vec<_>) = registry
+        .trusted_hosts()
+        .filter_map(|(key, host)| {
+            let address = ensemble
+                .members
+                .get(&ServerId(host.id))?
+                .addresses
+                .first()?;
+            let name = if is_wildcard(&address.host) {
+                host.name()
+            } else {
+                &address.host
+            };
+            Some((
+                key.clone(),
+                host_and_port(name, address.election_port.unwrap_or(host.join_port)),
+            ))
+        })
+        .unzip();
+    let secret = random_text().context("cannot create a token")?;
+    let id = update(client, |it| {
+        Ok(it.add(&registry, &secret, uses.into(), expires_at))
+    })
+    .await?;
+    Ok((
+        Token {
+            id,
+            secret,
+            keys,
+            servers,
+        },
+        registry.is_adopted && registry.keyless_members().next().is_some(),
+    ))
+}
+
 pub(super) async fn create(
     connect: &ConnectArguments,
     options: &CreateOptions,
@@ -125,44 +163,25 @@ pub(super) async fn create(
 ) -> Result<()> {
     let now = Timestamp::now().as_millisecond();
     let expires_at = now.saturating_add(options.ttl.as_millis().try_into().unwrap_or(i64::MAX));
-    let token = connect
-        .with_client(async |client| {
-            let ca = connect.options()?.tls().and_then(|tls| {
-                fs::read_to_string(&tls.settings().trust_store.as_ref()?.path).ok()
-            });
-            let ca_hash = hash(&ca.ok_or_else(|| Failure::failed(NOT_OPERATOR))?);
-            let ensemble = parse_list(&String::from_utf8_lossy(&client.config().await?.data))
-                .unwrap_or_default();
-            let addresses = ensemble.members.values().flat_map(|it| &it.addresses);
-            let servers = addresses
-                .filter_map(|it| Some(host_and_port(&it.host, it.election_port?)))
-                .collect();
-            let secret = random_text().context("cannot create a token")?;
-            let id = update(client, |it| {
-                Ok(it.add(&secret, options.uses.into(), now, expires_at))
-            })
-            .await?;
-            Ok(Token {
-                id,
-                secret,
-                ca_hash,
-                servers,
-            })
-        })
+    let (token, is_adopting) = connect
+        .with_client(async |client| issue(client, options.uses, expires_at).await)
         .await?;
     let (argument, shown) = match &options.token_file {
         Some(file) => {
             let path = std::path::absolute(file).context("--token-file")?;
-            let (dir, name) = (
-                path.parent().unwrap_or(&path),
-                path.file_name().unwrap_or_default(),
-            );
-            HostDir(dir.into())
-                .write(&name.to_string_lossy(), &format!("{token}\n"))
-                .context("--token-file")?;
+            crate::cert::private_file::replace(&path, format!("{token}\n").as_bytes(), None)?;
             (format!("--token-file {}", file.display()), None)
         }
         None => (token.to_string(), Some(token.to_string())),
+    };
+    let adopt = if is_adopting {
+        let file = std::fs::read_link(HostDir::from_environment().path(CONFIG));
+        format!(
+            " --adopt {}",
+            file.unwrap_or_else(|_| CONFIG.into()).display()
+        )
+    } else {
+        String::new()
     };
     let (hosts, expires) = (
         count(usize::from(options.uses), "more host"),
@@ -170,47 +189,38 @@ pub(super) async fn create(
     );
     out.result(
         format_args!(
-            "Run this on {hosts} before {expires}, and keep it secret:\n  roo join {argument}"
+            "Run this on {hosts} before {expires}, and keep it secret:\n  roo join {argument}{adopt}"
         ),
         &json!({ "id": token.id, "token": shown, "expires": expires, "uses": options.uses }),
     )
 }
 
-fn explain(error: roo_client::Error) -> Failure {
-    if *error.kind() == ErrorKind::NoAuth {
-        Failure::failed(NOT_OPERATOR)
-    } else {
-        error.into()
-    }
+/// The valid tokens, and their node's version if that exists.
+async fn read(client: &Client) -> Result<(Tokens, Option<i32>)> {
+    let registry = registry::read(client).await?;
+    let node = match client.get(TOKENS_PATH).await {
+        Err(error) if *error.kind() == ErrorKind::NoNode => return Ok((Tokens::default(), None)),
+        node => node.map_err(explain)?,
+    };
+    let mut tokens: Tokens = serde_json::from_slice(&node.data).unwrap_or_default();
+    tokens.prune(&registry, Timestamp::now().as_millisecond());
+    Ok((tokens, Some(node.stat.version)))
 }
 
-/// The registry, and its node's version if that exists.
-async fn read(client: &Client) -> Result<(Registry, Option<i32>)> {
-    client.sync(REGISTRY_PATH).await?;
-    match client.get(REGISTRY_PATH).await {
-        Ok(node) => Ok((
-            serde_json::from_slice(&node.data).unwrap_or_default(),
-            Some(node.stat.version),
-        )),
-        Err(error) if *error.kind() == ErrorKind::NoNode => Ok((Registry::default(), None)),
-        Err(error) => Err(explain(error)),
-    }
-}
-
-async fn update<T>(client: &Client, change: impl Fn(&mut Registry) -> Result<T>) -> Result<T> {
+async fn update<T>(client: &Client, change: impl Fn(&mut Tokens) -> Result<T>) -> Result<T> {
     loop {
-        let (mut registry, version) = read(client).await?;
-        let (result, data) = (change(&mut registry)?, json!(registry).to_string());
+        let (mut tokens, version) = read(client).await?;
+        let (result, data) = (change(&mut tokens)?, json!(tokens).to_string());
         let options = roo_client::CreateOptions::new(
             NodeKind::Persistent,
-            vec![Acl::new(PERM_ALL, "x509", OPERATOR_SUBJECT)],
+            vec![Acl::new(0, "world", "anyone")],
         );
         let written = match version {
             Some(version) => client
-                .set(REGISTRY_PATH, data, Version::Exactly(version))
+                .set(TOKENS_PATH, data, Version::Exactly(version))
                 .await
                 .map(drop),
-            None => client.create(REGISTRY_PATH, data, options).await.map(drop),
+            None => client.create(TOKENS_PATH, data, options).await.map(drop),
         };
         match written {
             Err(error) if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NodeExists) => {

@@ -112,8 +112,12 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateRequired => {
             "the server requires a certificate from its clients (with roo: --cert FILE)".into()
         }
-        AlertDescription::UnknownCA
-        | AlertDescription::BadCertificate
+        AlertDescription::UnknownCA => {
+            "the server rejects this client's certificate: it doesn't trust the CA, or the CA's \
+             revocation list in its ssl.crl.files has expired; its log says why"
+                .into()
+        }
+        AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::DecryptError

@@ -227,7 +227,7 @@ impl Session {
             }
             Phase::AwaitHandshake { link: current, .. } if current == link => {
                 let hint = if self.options.is_encrypted() {
-                    "does the server have a quorum?"
+                    "does the server have a quorum, or does its log say that it refuses this certificate?"
                 } else {
                     "does the server have a quorum, or is this its TLS port?"
                 };

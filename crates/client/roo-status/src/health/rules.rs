@@ -15,10 +15,11 @@ mod timelines;
 
 use std::collections::BTreeSet;
 
-use roo_units::{DAY_MS, HOUR_MS, count, duration, size};
+use roo_units::{HOUR_MS, count, duration, size};
 
 use super::finding::{Finding, Severity, error, finding, note, warning};
 use super::{NoDetails, ServerReport, View};
+use crate::responses::Diagnosis;
 use crate::status::{Disk, Peer, Role, ServerStatus, TreeMemory};
 pub use consistency::{DifferingSettings, by_value, differing_settings, server_names};
 
@@ -32,12 +33,11 @@ const MEMORY_ERROR_PERCENT: u64 = 98;
 const SLOW_SYNC_MS: f64 = 50.0;
 /// From about this lag on, clients time out while they connect.
 const LAG_WARNING_MS: u64 = 3_000;
-const CERTIFICATE_ERROR_MS: u64 = 14 * DAY_MS;
-const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
 /// A failing backup is a warning at first, and an error after this time.
 const BACKUP_ERROR_MS: u64 = 600_000;
 /// The number of log lines that a finding quotes.
 const QUOTED_LINES: usize = 3;
+const AFTER_EXPIRATION: &str = "new TLS connections that depend on it fail once it has expired";
 
 /// The cause of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +69,7 @@ pub enum Rule {
     SlowSyncs,
     ReplicationLag,
     Certificate,
+    Trust,
     Backup,
     OpenFiles,
     LoggedErrors,
@@ -150,8 +151,9 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),
     (Rule::Memory, Check::Server(memory)),
-    (Rule::Certificate, Check::Server(client_certificate)),
-    (Rule::Certificate, Check::Server(peer_certificate)),
+    (Rule::Certificate, Check::Ensemble(server_expirations)),
+    (Rule::Certificate, Check::Ensemble(ensemble_expirations)),
+    (Rule::Trust, Check::Ensemble(trust_advice)),
     (Rule::Backup, Check::Server(backup)),
     (Rule::OpenFiles, Check::Server(open_files)),
     (Rule::LoggedErrors, Check::Server(logged_errors)),
@@ -187,6 +189,12 @@ impl View<'_> {
                 view: self,
             })
         })
+    }
+
+    fn diagnoses(&self) -> impl Iterator<Item = &Diagnosis> {
+        self.servers
+            .iter()
+            .filter_map(|it| Some(&it.details()?.diagnosis))
     }
 
     fn statuses(&self) -> impl Iterator<Item = &ServerStatus> + Clone {
@@ -314,30 +322,45 @@ format!("server {name} is {} behind the leader", duration(ms)),
 ))
 }
 
-fn client_certificate(server: &Server<'_>) -> Option<Finding> {
-    certificate(
-        server.name,
-        "client port",
-        server.status.client_certificate_ms?,
-    )
+fn server_expirations(view: &View<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for Server { name, status, .. } in view.responding() {
+        let due = status.expirations.iter().filter(|it| it.is_due());
+        findings.extend(due.map(|it| Finding {
+            server: Some(name.into()),
+            ..finding(
+                Severity::error_if(it.is_urgent()),
+                format!("server {name}: {it}"),
+                AFTER_EXPIRATION,
+                &it.remedy,
+            )
+        }));
+    }
+    findings
 }
 
-fn peer_certificate(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
-    certificate(name, "peer port", status.peer_certificate_ms?)
+/// These are only warnings, because a client's certificate doesn't degrade the ensemble.
+fn ensemble_expirations(view: &View<'_>) -> Vec<Finding> {
+    let mut all = Vec::from_iter(view.diagnoses().flat_map(|it| &it.expirations));
+    all.sort_by_key(|it| it.left_ms);
+    let mut seen = BTreeSet::new();
+    all.into_iter()
+        .filter(|it| seen.insert(&it.what))
+        .map(|it| warning(it.to_string(), AFTER_EXPIRATION, &it.remedy))
+        .collect()
 }
 
-fn certificate(name: &str, port: &str, valid_ms: u64) -> Option<Finding> {
-    let expires = match valid_ms {
-        0 => "has expired".to_owned(),
-        1..CERTIFICATE_WARNING_MS => format!("expires in {}", duration(valid_ms)),
-        _ => return None,
-    };
-    Some(finding(
-        Severity::error_if(valid_ms < CERTIFICATE_ERROR_MS),
-        format!("server {name}: the certificate of the {port} {expires}"),
-        "TLS connections fail once the certificate has expired",
-        "renew the certificate; the server reloads it without a restart",
-    ))
+fn trust_advice(view: &View<'_>) -> Vec<Finding> {
+    let consequence = "the ensemble's security and its recovery depend on its credentials";
+    let mut seen = BTreeSet::new();
+    view.diagnoses()
+        .flat_map(|it| &it.trust_advice)
+        .filter(|it| seen.insert(&it.problem))
+        .map(|it| match it.is_warning {
+            true => warning(&it.problem, consequence, &it.remedy),
+            false => note(&it.problem, consequence, &it.remedy),
+        })
+        .collect()
 }
 
 fn backup(server: &Server<'_>) -> Option<Finding> {
@@ -394,15 +417,14 @@ fn logged_errors(server: &Server<'_>) -> Option<Finding> {
 }
 
 fn exposure(server: &Server<'_>) -> Option<Finding> {
-    let (name, open) = (
-        server.name,
-        server.report.details()?.diagnosis.exposures.join("; "),
-    );
+    let diagnosis = &server.report.details()?.diagnosis;
+    let (name, open) = (server.name, diagnosis.exposures.join("; "));
+    let remedy = diagnosis.exposure_remedy.as_deref();
     (!open.is_empty()).then(|| {
         warning(
             format!("server {name}: open to unauthorized access: {open}"),
             "only ACLs and firewalls protect the data",
-            "change these settings, or create a secure ensemble with `roo init`",
+            remedy.unwrap_or("change these settings, and restart the server"),
         )
     })
 }

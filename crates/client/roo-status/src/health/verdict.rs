@@ -105,6 +105,7 @@ const fn title(rule: Rule) -> &'static str {
         | Rule::Versions
         | Rule::Settings
         | Rule::Exposure
+        | Rule::Trust
         | Rule::SessionPasswords => "wrong configuration on",
     }
 }

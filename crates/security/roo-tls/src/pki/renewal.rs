@@ -19,23 +19,13 @@ use crate::subject::write_name;
 pub struct Verified(Description, DistinguishedName);
 
 impl Verified {
-    /// The content of the certificate.
-    pub fn description(&self) -> &Description {
-        &self.0
-    }
-}
-
-impl Authority {
-    /// Checks that a PEM key store has one certificate, that this authority has signed it, and that
-    /// the private key belongs to it. The certificate may have expired.
-    ///
-    /// The caller must still check that it's the identity that it expects.
-    pub fn verify(&self, key_store: &str) -> Result<Verified, PkiError> {
+    /// Like [`Authority::verify`], for the CA with the PEM certificate `ca`.
+    pub fn issued_by(ca: &str, key_store: &str) -> Result<Self, PkiError> {
         let refuse = |reason: &str| PkiError(reason.into());
         let sections = pem::parse_many(key_store)
             .map_err(|problem| PkiError(format!("it isn't valid PEM: {problem}")))?;
         let tagged = |tag: &'static str| sections.iter().filter(move |it| it.tag().ends_with(tag));
-        let own = to_der(&self.certificate)?;
+        let own = to_der(ca)?;
         let mut certificates = Vec::from_iter(tagged("CERTIFICATE").map(Pem::contents));
         if certificates.len() > 1 {
             // Some programs need the whole chain in the file.
@@ -69,7 +59,22 @@ impl Authority {
             return Err(refuse("its private key doesn't match its certificate"));
         }
         let subject = copy_name(old.subject()).ok_or_else(|| refuse(UNSUPPORTED_SUBJECT))?;
-        Ok(Verified(Description::of(&old), subject))
+        Ok(Self(Description::of(&old), subject))
+    }
+
+    /// The content of the certificate.
+    pub fn description(&self) -> &Description {
+        &self.0
+    }
+}
+
+impl Authority {
+    /// Checks that a PEM key store has one certificate, that this authority has signed it, and that
+    /// the private key belongs to it. The certificate may have expired.
+    ///
+    /// The caller must still check that it's the identity that it expects.
+    pub fn verify(&self, key_store: &str) -> Result<Verified, PkiError> {
+        Verified::issued_by(&self.certificate, key_store)
     }
 
     /// Issues a certificate with a new key, and with the subject, host names and usage of `old`.
@@ -80,7 +85,13 @@ impl Authority {
         } else {
             Usage::Client
         };
-        let issued = self.sign(subject.clone(), old.names.clone(), usage, validity)?;
+        let issued = self.sign(
+            &super::new_key()?,
+            subject.clone(),
+            old.names.clone(),
+            usage,
+            validity,
+        )?;
         // rcgen drops repeated attributes, which would make this somebody else's certificate.
         let der = to_der(&issued.certificates)?;
         if write_name(parse(&der).map_err(PkiError)?.subject()) != old.subject {
@@ -93,7 +104,7 @@ impl Authority {
 const UNSUPPORTED_SUBJECT: &str = "its subject has attributes that can't be copied exactly";
 
 /// Whether the key that belongs to `signer` has made the signature.
-fn has_signed(signer: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {
+pub(super) fn has_signed(signer: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {
     let key = &signer.public_key().subject_public_key.data;
     let algorithms = default_provider().signature_verification_algorithms.all;
     algorithms

@@ -328,6 +328,8 @@ fn certificates_of_version_1_can_be_revoked() {
 fn a_changed_certificate_does_not_pass_with_the_signature_of_its_original() {
     let pki = Pki::new();
     let trust = crate::trust::Trust {
+        pinning: None,
+        items: Vec::new(),
         authorities: {
             let mut roots = rustls::RootCertStore::empty();
             roots.add(certificate(pki.authority.certificate())).unwrap();

@@ -33,7 +33,7 @@ fn a_private_key_may_have_a_file_of_its_own() {
         ..TlsSettings::default()
     };
     let (tls, _) = ClientTls::load(settings).unwrap();
-    assert!(tls.expires_at().is_some());
+    assert!(!tls.items().is_empty());
     assert_eq!(tls.files().len(), 3);
 }
 

@@ -98,9 +98,9 @@ fn the_certificate_and_its_chain_have_their_own_expiry() {
         key_store: pki.store("chain.pem", issued.key_store()),
         ..pki.server_settings()
     });
-    let expiry = server.expires_at().unwrap();
-    assert_eq!(expiry.certificate, until(100).to);
-    assert_eq!(expiry.chain, until(90).to);
+    let items = server.items();
+    assert_eq!(items[0].lifetime.valid.to, until(100).to);
+    assert_eq!(items[1].lifetime.valid.to, until(90).to);
 }
 
 #[test]

@@ -21,7 +21,9 @@ fn an_expired_certificate_gets_a_new_key_and_keeps_its_exact_identity() {
         let new = ca.renew(&verified, valid()).unwrap();
         let mut expected = describe(&old.certificates).unwrap();
         expected.valid = valid();
-        assert_eq!(describe(&new.certificates).unwrap(), expected);
+        let found = describe(&new.certificates).unwrap();
+        (expected.key_id, expected.fingerprint) = (found.key_id.clone(), found.fingerprint.clone());
+        assert_eq!(found, expected);
         assert_ne!(new.key, old.key);
     }
 }
@@ -89,4 +91,28 @@ fn a_servers_name_cannot_choose_its_subject() {
     }
     let names = ["*.example.com", "zk_1", "::1"];
     assert!(authority().server(&names, valid()).is_ok());
+}
+
+#[test]
+fn a_ca_may_repeat_an_attribute_in_its_subject() {
+    // rcgen keeps both, because it doesn't know that these two types are the same.
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params
+        .distinguished_name
+        .push(DnType::OrganizationalUnitName, "one");
+    params
+        .distinguished_name
+        .push(DnType::CustomDnType(vec![2, 5, 4, 11]), "two");
+    let ca = Authority::from_pem(
+        &params.self_signed(&key).unwrap().pem(),
+        &key.serialize_pem(),
+    )
+    .unwrap();
+    let issued = ca
+        .verify(&ca.client("app", valid()).unwrap().key_store())
+        .unwrap();
+    assert_eq!(
+        issued.description().issuer,
+        describe(ca.certificate()).unwrap().subject
+    );
 }

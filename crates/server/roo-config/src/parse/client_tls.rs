@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use roo_credentials::host_dir::SERVER;
 use roo_proto::ensemble::Member;
-use roo_tls::{ClientAuth, TlsSettings};
+use roo_tls::{ClientAuth, StoreSettings, TlsSettings};
 
 use super::{ConfigResult, Settings};
 use crate::ServerConfig;
@@ -103,17 +104,16 @@ impl Settings {
     fn client_certificates(&mut self, config: &mut ServerConfig) -> ConfigResult<()> {
         let tls = self.server_tls(PREFIX, config.client_tls.tls_settings());
         config.client_tls.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);
-        if config.pki.dir.is_some() && config.pki.join_port != 0 {
-            // Without ACLs, any client could add a token, and get the CA's key.
-            if config.skip_acl {
-                return Err(self.custom_error(
-                    "pki.joinPort",
-                    "join tokens need ACLs: remove this key or skipACL",
-                ));
-            }
+        if let Some(dir) = config
+            .pki
+            .dir
+            .as_ref()
+            .filter(|_| config.pki.join_port != 0)
+        {
             let settings = TlsSettings {
+                key_store: Some(StoreSettings::at(dir.join(SERVER))),
                 client_auth: ClientAuth::None,
-                ..config.client_tls.tls_settings()
+                ..TlsSettings::default()
             };
             let tls = self.server_tls(PREFIX, settings);
             config.pki.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);

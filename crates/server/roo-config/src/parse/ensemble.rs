@@ -66,7 +66,8 @@ impl Settings {
         let mut options = self.options()?;
         options.files = self.file.as_ref().map(|file| ConfigFiles {
             static_file: file.clone(),
-            data_dir: config.data_dir.clone(),
+            // After a restore, an outdated list would revoke the hosts that it lacks.
+            data_dir: config.pki.dir.as_ref().unwrap_or(&config.data_dir).clone(),
             listen: Listen::OwnAddresses,
         });
         let entries = self.entries(config.reconfig_enabled)?;

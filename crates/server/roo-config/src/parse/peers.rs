@@ -1,7 +1,10 @@
 //! Parses the settings with which the servers of an ensemble authenticate each other: TLS and SASL.
 
+use roo_credentials::host_dir::HostDir;
+use roo_credentials::trust_store::TrustStore;
 use roo_kerberos::system::krb5_conf;
 use roo_sasl::jaas::Login;
+use roo_tls::Pinning;
 
 use super::login::JAAS_FILE;
 use super::{ConfigResult, Settings};
@@ -20,6 +23,7 @@ impl Settings {
         let mut tls = PeerTlsConfig::read(&self.values)?;
         tls.ssl = self.ssl_with_java_defaults(PREFIX)?;
         let login = self.peer_login(config)?;
+        self.load_trust_store(config, &mut tls)?;
         let Some(member) = &mut config.ensemble else {
             return Ok(());
         };
@@ -34,6 +38,53 @@ impl Settings {
         self.warn_of_tls(PREFIX, &warnings);
         member.tls = tls;
         member.login = login;
+        Ok(())
+    }
+
+    /// With `pki.dir`, reads the registry, whose keys then replace the CA and the host names between servers.
+    fn load_trust_store(
+        &self,
+        config: &mut ServerConfig,
+        tls: &mut PeerTlsConfig,
+    ) -> ConfigResult<()> {
+        let Some(dir) = config.pki.dir.clone() else {
+            return Ok(());
+        };
+        let error = |problem: &str| self.custom_error("pki.dir", problem);
+        let member = config
+            .ensemble
+            .as_ref()
+            .ok_or_else(|| error("this needs server.N lines and standaloneEnabled=false"))?;
+        let conflicts = [
+            (
+                config.skip_acl,
+                "ACLs protect the list of credentials: remove skipACL",
+            ),
+            (member.apache, "this needs peer.apache=false"),
+            (
+                !tls.requires_peer_certificate(),
+                "this needs sslQuorum=true and ssl.quorum.clientAuth=need, without portUnification",
+            ),
+            (
+                tls.ssl.crl || tls.ssl.ocsp,
+                "a host is revoked by its removal: remove ssl.quorum.crl and ssl.quorum.ocsp",
+            ),
+        ];
+        if let Some((_, problem)) = conflicts.iter().find(|it| it.0) {
+            return Err(error(problem));
+        }
+        let trust = TrustStore::load(
+            HostDir(dir),
+            member.me,
+            config.pki.join_port,
+            &member.ensemble,
+        );
+        let trust = trust.map_err(|problem| error(&problem.to_string()))?;
+        tls.ssl.pinning = Some(Pinning::CheckedByCaller);
+        tls.ssl.endorsements = trust.registry().endorsements(&trust.key.id());
+        tls.checks_names = false;
+        config.pki.trust = Some(trust.into());
+        config.pki.shared_settings = self.shared();
         Ok(())
     }
 

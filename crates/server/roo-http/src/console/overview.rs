@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
+use roo_status::expiration::own_certificate_ms;
 use roo_status::health::{
     DifferingSettings, EnsembleHealth, FindingGroup, Lag, ProbeScope, ServerReport, Severity,
     Verdict, check, differing_settings, group, verdict,
@@ -312,8 +313,7 @@ fn row(report: &ServerReport, at: i64) -> Server {
         };
     };
     let status = &probed.status;
-    let certificates = [status.client_certificate_ms, status.peer_certificate_ms];
-    let expires = certificates.into_iter().flatten().min();
+    let expires = own_certificate_ms(&status.expirations);
     Server {
         name,
         id,

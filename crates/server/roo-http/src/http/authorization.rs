@@ -14,6 +14,7 @@ use roo_server::access::login::Authenticator;
 use roo_server::access::{Location, Port, Principal};
 use roo_server::admin::Admin;
 use roo_server::security::auth;
+use roo_server::shared::credentials;
 
 use super::listener::Caller;
 
@@ -130,12 +131,20 @@ fn client_ip(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAd
 }
 
 /// The identities that the client port would give the owner of the connection's certificate.
-fn certificate_ids<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
+pub(super) fn certificate_ids<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
     caller.certificate_ids.get_or_init(|| {
         let address = caller.address.ip().to_canonical();
         let tls = admin.shared.clients.tls.as_ref();
-        tls.map_or_else(Vec::new, |tls| {
+        let mut ids = tls.map_or_else(Vec::new, |tls| {
             tls.identify_on_admin_port(address, &caller.chain)
-        })
+        });
+        if !ids.is_empty()
+            && let Some(login) =
+                credentials::admit(&admin.shared, &caller.chain, None, &mut ids).transpose()
+            && caller.login.get_or_init(|| login.ok()).is_none()
+        {
+            ids.clear();
+        }
+        ids
     })
 }

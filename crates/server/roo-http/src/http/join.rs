@@ -7,25 +7,27 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::routing::{get, post};
+use axum::routing::post;
 use axum::{Extension, Router};
 use hyper::StatusCode;
 use roo_client::Version;
-use roo_config::auth::X509;
 use roo_config::exposure::is_loopback;
-use roo_credentials::host_dir::{CA, CA_KEY, HostDir, OPERATOR_SUBJECT, SECRET};
-use roo_credentials::join::{Grant, JoinRequest, REGISTRY_PATH, Registry};
-use roo_proto::acl::Id;
+use roo_credentials::join::{Grant, JoinRequest, TOKENS_PATH, Tokens};
+use roo_credentials::registry::Registry;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
+use roo_server::security::peer_secret;
+use roo_server::shared::credentials::enforce;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::listener::Caller;
 use super::state::{AppState, Backend};
 use crate::console::json;
+use crate::credentials::{publish, superuser};
 
 const MAX_REQUEST_BYTES: usize = 4096;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A status and the reason. After 503, the host tries again.
@@ -40,9 +42,7 @@ fn refused(why: impl Display) -> Refusal {
 }
 
 pub(super) fn router(state: &Arc<AppState>) -> Router {
-    let ca = async |State(state): State<Arc<AppState>>| read(backend(&state)?, CA);
     Router::new()
-        .route("/ca", get(ca))
         .route("/join", post(join))
         .with_state(Arc::clone(state))
 }
@@ -54,91 +54,118 @@ fn backend(state: &AppState) -> Result<&Backend, Refusal> {
         .ok_or_else(|| unavailable("it has no leader"))
 }
 
-fn read(backend: &Backend, name: &str) -> Result<String, Refusal> {
-    HostDir(backend.admin.config.pki.dir.clone().unwrap_or_default())
-        .read(name)
-        .map_err(unavailable)
-}
-
 async fn join(
     State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Arc<Caller>>,
     body: Body,
 ) -> Result<String, Refusal> {
     let backend = backend(&state)?;
-    let body = backend
-        .gateway
-        .receive_body(body, MAX_REQUEST_BYTES)
+    let body = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_REQUEST_BYTES))
         .await
         .ok()
-        .filter(|_| caller.uses_tls);
+        .and_then(Result::ok);
     let request = body.and_then(|body| serde_json::from_slice(&body).ok());
     let request: JoinRequest =
         request.ok_or_else(|| refused("expected a request from `roo join`"))?;
     let grant = grant(backend, &request).await?;
-    tracing::info!(from = %caller.address, host = request.host, token = request.token, "gave the ensemble's credentials to server {}", grant.id);
+    tracing::info!(from = %caller.address, host = request.names.first(), token = request.token, "gave the ensemble's credentials to server {}", grant.id);
     Ok(json(&grant))
 }
 
 async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusal> {
-    let operator = roo_gateway::Caller {
-        address: ([127, 0, 0, 1], 0).into(),
-        ids: [Id::new(X509, OPERATOR_SUBJECT)].into(),
-        is_secure: true,
-    };
+    let (config, shared) = (backend.admin.current_config(), &backend.admin.shared);
+    let trust = config
+        .pki
+        .trust
+        .as_ref()
+        .ok_or_else(|| refused("it has no pki.dir"))?;
+    let operator = superuser();
     let client = backend
         .gateway
         .client(&operator)
         .await
         .map_err(unavailable)?;
-    client.sync(REGISTRY_PATH).await.map_err(unavailable)?;
-    let node = client.get(REGISTRY_PATH).await.map_err(unavailable)?;
-    let mut registry: Registry = serde_json::from_slice(&node.data).unwrap_or_default();
-    let shared = &backend.admin.shared;
+    client.sync(TOKENS_PATH).await.map_err(unavailable)?;
+    let node = client.get(TOKENS_PATH).await.map_err(unavailable)?;
+    let mut tokens: Tokens = serde_json::from_slice(&node.data).unwrap_or_default();
+    enforce(shared, trust);
+    let mut registry = Registry::clone(&trust.registry());
     let mut ensemble = Ensemble::clone(&shared.ensemble.active.lock());
     let ids: Vec<i64> = ensemble.members.keys().map(|id| id.0).collect();
-    let id = registry
-        .redeem(request, &ids, shared.clock.wall().0)
+    let id = tokens
+        .redeem(&registry, request, &ids, shared.clock.wall().0)
         .map_err(|why| refused(format!("{why}; run `roo token create` on a member")))?;
-    if let Some(old) = request.replace
-        && !ids.contains(&old)
-    {
+    if request.adopt.is_none() {
+        check_new_member(backend, &registry, &mut ensemble, request).await?;
+    } else if trust.is_authenticated(ServerId(id)) {
         return Err(refused(format!(
-            "there is no server {old} to replace; see `roo status`"
+            "server {id} isn't a member that waits to be adopted; see `roo cert list`"
         )));
     }
-    if let Some(old) = request
-        .replace
-        .filter(|old| is_running(backend, ServerId(*old)))
-    {
-        return Err(unavailable(format!(
-            "server {old} is still running: check the number, or stop it"
-        )));
-    }
-    check_address(&mut ensemble, request)?;
-    check_reachable(&request.host, request.peer_port).await?;
-    let grant = Grant {
+    registry
+        .add_host(request.host(id), &request.public_key, &trust.key)
+        .map_err(refused)?;
+    let ca_keys = trust.dir.ca_keys(&registry);
+    let secret =
+        peer_secret::path(&config.data_dir, config.ensemble.as_ref()).filter(|it| it.exists());
+    let secret = secret
+        .map(std::fs::read_to_string)
+        .transpose()
+        .map_err(unavailable)?;
+    // This fails if the token has been used or revoked meanwhile.
+    client
+        .set(
+            TOKENS_PATH,
+            json(&tokens),
+            Version::Exactly(node.stat.version),
+        )
+        .await
+        .map_err(unavailable)?;
+    trust.update(|it| it.merge(&registry));
+    publish(backend, trust).await.map_err(unavailable)?;
+    Ok(Grant {
         id,
-        ca: read(backend, CA)?,
-        ca_key: read(backend, CA_KEY)?,
-        secret: read(backend, SECRET)?,
+        registry,
+        ca_keys,
+        secret,
         members: ensemble
             .members
             .iter()
             .map(|(id, line)| (id.0, line.to_string()))
             .collect(),
-        plain_port: backend.admin.config.client_address.map(|it| it.port()),
-    };
-    // This fails if the token has been used or revoked meanwhile.
-    client
-        .set(
-            REGISTRY_PATH,
-            json(&registry),
-            Version::Exactly(node.stat.version),
-        )
-        .await
-        .map_err(unavailable)?;
-    Ok(grant)
+        settings: config.pki.shared_settings.clone().with_crls(),
+    })
+}
+
+async fn check_new_member(
+    backend: &Backend,
+    registry: &Registry,
+    ensemble: &mut Ensemble,
+    request: &JoinRequest,
+) -> Result<(), Refusal> {
+    if let Some(old) = request.replace {
+        if !ensemble.members.contains_key(&ServerId(old)) {
+            return Err(refused(format!(
+                "there is no server {old} to replace; see `roo status`"
+            )));
+        }
+        if is_running(backend, ServerId(old)) {
+            return Err(unavailable(format!(
+                "server {old} is still running: check the number, or stop it"
+            )));
+        }
+    }
+    if let Some(id) = registry
+        .keyless_members()
+        .find(|id| registry.is_adopted && request.replace != Some(*id))
+    {
+        return Err(refused(format!(
+            "server {id} must be adopted first; on its host, add --adopt with its zoo.cfg"
+        )));
+    }
+    let host = request.names.first().map_or("", String::as_str);
+    check_address(ensemble, host, request)?;
+    check_reachable(host, request.peer_port).await
 }
 
 fn is_running(backend: &Backend, id: ServerId) -> bool {
@@ -150,8 +177,12 @@ fn is_running(backend: &Backend, id: ServerId) -> bool {
 }
 
 /// Checks that the host's address is free. Removes the replaced member if the host takes its address.
-fn check_address(ensemble: &mut Ensemble, request: &JoinRequest) -> Result<(), Refusal> {
-    let (host, port) = (request.host.as_str(), request.peer_port);
+fn check_address(
+    ensemble: &mut Ensemble,
+    host: &str,
+    request: &JoinRequest,
+) -> Result<(), Refusal> {
+    let port = request.peer_port;
     let addresses = ensemble
         .members
         .iter()

@@ -19,6 +19,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use roo_config::admin::AdminConfig;
 use roo_gateway::AdaptiveTimeout;
+use roo_peer::UnidentifiedConnections;
 use roo_proto::acl::Id;
 use roo_server::access::Principal;
 use roo_tls::ServerTls;
@@ -32,8 +33,8 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::router::{self, router};
-use super::slow_reader::SlowReader;
-use super::state::AppState;
+use super::slow_reader::{LoginCell, SlowReader};
+use super::state::{AppState, RouteSet};
 
 /// The maximum number of connections. At the limit, new ones wait, and slow or idle ones are
 /// closed.
@@ -69,6 +70,7 @@ pub(super) struct Caller {
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// The identities derived from `chain`, computed on first use.
     pub(super) certificate_ids: OnceLock<Vec<Id>>,
+    pub(super) login: LoginCell,
     /// The connection's slot in the limit of `MAX_CONNECTIONS`.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
@@ -90,6 +92,8 @@ pub(super) struct Listener {
     accepts_plain: bool,
     timeout: AdaptiveTimeout,
     connection_permits: Arc<Semaphore>,
+    /// Replaces `connection_permits` on the join port, where strangers must not make a host wait.
+    unidentified: Option<Arc<UnidentifiedConnections>>,
 }
 
 impl Listener {
@@ -97,6 +101,7 @@ impl Listener {
         Self {
             timeout: state.timeout.clone(),
             router: router(&state),
+            unidentified: (state.pages == RouteSet::Join).then(Arc::default),
             state,
             tls: config.certificates.clone(),
             accepts_plain: !config.force_https,
@@ -113,7 +118,13 @@ impl Listener {
                 // Evict slow and idle clients.
                 self.timeout.shorten();
             }
-            let permit = self.timeout.acquire(&self.connection_permits, 1).await;
+            let permit = if self.unidentified.is_some() {
+                // Let evicted connections close, and the others make progress.
+                tokio::task::yield_now().await;
+                None
+            } else {
+                self.timeout.acquire(&self.connection_permits, 1).await
+            };
             match listener.accept().await {
                 Ok((stream, address)) => {
                     if !has_spare_descriptors(&stream, getrlimit(Resource::Nofile).current) {
@@ -123,8 +134,17 @@ impl Listener {
                         continue;
                     }
                     let acceptor = Arc::clone(self);
+                    let slot = self.unidentified.as_ref().map(|it| it.enter(address.ip()));
                     connections.spawn(async move {
-                        if let Err(error) = acceptor.serve(stream, address, permit).await {
+                        let serving = acceptor.serve(stream, address, permit);
+                        let result = match &slot {
+                            Some(slot) => slot.evicted.run_until_cancelled(Box::pin(serving)).await,
+                            None => Some(serving.await),
+                        };
+                        let Some(result) = result else {
+                            return acceptor.state.count(|it| &it.join_connections);
+                        };
+                        if let Err(error) = result {
                             tracing::debug!(%address, %error, "a connection to the admin server failed");
                         }
                     });
@@ -147,6 +167,7 @@ impl Listener {
                 principal: Some(principal),
                 chain: Vec::new(),
                 certificate_ids: OnceLock::new(),
+                login: Arc::default(),
                 permit: Mutex::default(),
             };
             let listener = Arc::clone(self);
@@ -171,6 +192,7 @@ impl Listener {
             principal: None,
             chain: Vec::new(),
             certificate_ids: OnceLock::new(),
+            login: Arc::default(),
             permit: Mutex::new(permit),
         };
         let Some(tls) = &self.tls else {
@@ -202,6 +224,10 @@ impl Listener {
     {
         let caller = &Arc::new(caller);
         let service = service_fn(move |request: Request<Incoming>| async move {
+            if let Some(backend) = self.state.backend() {
+                // This ends the connection if its certificate is revoked.
+                super::authorization::certificate_ids(&backend.admin, caller);
+            }
             let request = request.map(Body::new);
             let response = router::serve(self.router.clone(), Arc::clone(caller), request);
             let mut response = response.await;
@@ -211,7 +237,11 @@ impl Listener {
             }
             Ok::<_, Infallible>(response)
         });
-        let stream = TokioIo::new(SlowReader::new(stream, self.timeout.clone()));
+        let stream = TokioIo::new(SlowReader::new(
+            stream,
+            self.timeout.clone(),
+            Arc::clone(&caller.login),
+        ));
         http1::Builder::new()
             .timer(self.timeout.clone())
             // This also ends connections on which no request arrives.

@@ -97,7 +97,7 @@ pub(super) fn open_join(
         listener,
         AdminConfig {
             certificates: Some(Arc::clone(tls)),
-            port_unification: true,
+            force_https: true,
             ..AdminConfig::default()
         },
     )))

@@ -36,6 +36,11 @@ fn readiness(backend: Option<&Backend>) -> Result<&'static str, &'static str> {
     {
         return Err("not ready: this server is stopping");
     }
+    if admin.shared.is_blocked_by_revocation_list() {
+        return Err(
+            "not ready: a revocation list in ssl.crl.files has expired, so clients are refused",
+        );
+    }
     // A read-only server isn't ready: it rejects most clients, which should be routed elsewhere.
     match admin.shared.ensemble.role.lock().0 {
         Role::Standalone => Ok("ready: this server is standalone"),

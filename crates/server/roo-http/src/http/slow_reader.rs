@@ -1,10 +1,12 @@
-//! Ends connections whose clients don't read their responses.
+//! Ends connections whose clients don't read their responses, or whose certificates are revoked.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use roo_base::limits;
+use roo_credentials::trust_store::Login;
 use roo_gateway::{AdaptiveTimeout, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -16,16 +18,32 @@ pub(super) struct SlowReader<S> {
     deadline: Option<Deadline>,
     /// Bytes written since the deadline was last cleared.
     bytes_written: usize,
+    login: LoginCell,
 }
 
+/// The use of a connection's certificate in an ensemble of `roo init`; `None` if it was refused.
+pub(super) type LoginCell = Arc<OnceLock<Option<Arc<Login>>>>;
+
 impl<S> SlowReader<S> {
-    pub(super) const fn new(stream: S, timeout: AdaptiveTimeout) -> Self {
+    pub(super) const fn new(stream: S, timeout: AdaptiveTimeout, login: LoginCell) -> Self {
         Self {
+            login,
             stream,
             timeout,
             deadline: None,
             bytes_written: 0,
         }
+    }
+
+    fn check_login(&self) -> io::Result<()> {
+        if self
+            .login
+            .get()
+            .is_some_and(|it| it.as_deref().is_none_or(Login::is_revoked))
+        {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Ok(())
     }
 
     /// Accounts for a completed write, or turns a blocked write into an error at the deadline.
@@ -62,6 +80,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for SlowReader<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_login()?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
@@ -72,6 +91,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_login()?;
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.track_write(context, written)
     }
@@ -81,6 +101,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_login()?;
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
         self.track_write(context, written)
     }

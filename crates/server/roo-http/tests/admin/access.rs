@@ -299,8 +299,8 @@ const COMMANDS: [(&str, &str); 7] = [
     ("--y--", "rest restore shed shed_connections snap snapshot"),
     (
         "---y-",
-        "client_kill client_list diagnosis leader_transfer member_change session_kill session_list \
-         tenant_list",
+        "adopt client_kill client_list credentials diagnosis leader_transfer member_change \
+         session_kill session_list tenant_list",
     ),
     (
         "---yy",

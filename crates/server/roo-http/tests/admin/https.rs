@@ -1,13 +1,19 @@
 //! The admin server with TLS.
 
+use std::fs;
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use roo_config::ServerConfig;
 use roo_config::parse::Settings;
-use roo_server::testing::{FREE, Pki};
+use roo_server::testing::{FREE, Pki, days};
 use roo_testkit::http::exchange;
-use roo_testkit::wait::WAIT_TIMEOUT;
+use roo_testkit::servers::{four_letter_word, free_address};
+use roo_testkit::text::assert_contains;
+use roo_testkit::wait::{WAIT_TIMEOUT, await_true};
+use roo_tls::pki::{Authority, Validity};
 use roo_tls::{ClientAuth, ClientTls, ServerTls};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
@@ -152,7 +158,7 @@ fn a_backup_job_logs_in_with_its_certificate_although_clients_use_no_tls() {
             ca(&pki).display(),
             ca(clients).display()
         );
-        std::fs::write(&file, text).unwrap();
+        fs::write(&file, text).unwrap();
         let mut settings = Settings::default();
         settings.read_file(&file).unwrap();
         let parsed = settings.config().unwrap();
@@ -168,4 +174,75 @@ fn a_backup_job_logs_in_with_its_certificate_although_clients_use_no_tls() {
             expected
         );
     }
+}
+
+#[test]
+fn an_expired_revocation_list_is_named_and_makes_the_server_unready_until_it_is_replaced() {
+    let pki = Pki::create();
+    let past = Validity::days(SystemTime::now() - Duration::from_secs(2 * 86_400), 1);
+    let publish = |valid| {
+        fs::write(
+            pki.path("crl.pem"),
+            pki.authority.revoke(&[], valid).unwrap(),
+        )
+        .unwrap()
+    };
+    publish(past);
+    let unused = Authority::create("CN=Unused", past).unwrap();
+    fs::write(
+        pki.path("trust.pem"),
+        [pki.authority.certificate(), unused.certificate()].concat(),
+    )
+    .unwrap();
+    let server = Server::start(|config| {
+        let mut settings = pki.settings("server.pem");
+        (settings.crl, settings.crl_files) = (true, vec![pki.path("crl.pem")]);
+        config.client_tls.secure_address = Some(FREE);
+        config.client_tls.certificates = Some(Arc::new(ServerTls::load(settings).unwrap().0));
+    });
+    assert_contains(server.get("/readyz").text(), "not ready: a revocation list");
+    assert_contains(
+        server.get("/metrics").text(),
+        r#"{what="the revocation list of CN=Test CA in ssl.crl.files",} 0.0"#,
+    );
+    assert!(
+        !four_letter_word(server.clients, "mntr")
+            .unwrap()
+            .contains("CN=")
+    );
+    // Neither a daily list nor an unused CA is a reason to warn.
+    publish(days(1));
+    assert!(server.running.server.reload_certificates());
+    await_true("the server is ready", || {
+        server.get("/readyz").status == 200
+    });
+    assert!(!server.get("/metrics").text().contains("{what="));
+}
+
+#[test]
+fn stalled_connections_to_the_join_port_make_room_for_new_ones() {
+    let (pki, address) = (Pki::create(), free_address().unwrap());
+    let server = Server::start(|config| {
+        config.client_tls.secure_address = Some(FREE);
+        config.client_tls.certificates = certificates(&pki, ClientAuth::Need);
+        config.pki.certificates = certificates(&pki, ClientAuth::None);
+        config.pki.join_port = address.port();
+    });
+    let (tls, _) = ClientTls::load(pki.client(None)).unwrap();
+    let open = || {
+        let connection = ClientConnection::new(tls.config(), "localhost".try_into().unwrap());
+        StreamOwned::new(connection.unwrap(), connect(address))
+    };
+    let slow_body = b"POST /join HTTP/1.1\r\nHost: a\r\nContent-Length: 4000\r\n\r\n{";
+    let _strangers = Vec::from_iter((0..270).map(|number| {
+        let mut stream = open();
+        match number % 3 {
+            0 => stream.write_all(slow_body).unwrap(),
+            1 => stream.sock.write_all(b"\x16\x03").unwrap(),
+            _ => {}
+        }
+        stream
+    }));
+    assert_eq!(exchange(open(), "POST", "/join", "", b"{}").status, 403);
+    server.await_limit("join_connections");
 }

@@ -70,9 +70,9 @@ pub(crate) async fn serve(
         admitted: CancellationToken::new(),
         ended: CancellationToken::new(),
         permit: Arc::default(),
-        peer_without_secret: Arc::default(),
+        peer: Arc::default(),
     };
-    let peer_without_secret = Arc::clone(&acceptor.peer_without_secret);
+    let refused = acceptor.clone().wait_until_refused();
     let (admitted, ended) = (acceptor.admitted.clone(), acceptor.ended.clone());
     let service = PeerServer::new(acceptor)
         .max_decoding_message_size(max_frame_bytes(&shared))
@@ -110,7 +110,7 @@ pub(crate) async fn serve(
     let _unidentified = (!admitted.is_cancelled()).then_some(inbound);
     tokio::select! {
         _ = &mut connection => return,
-        () = admission::wait_until_secret_required(&shared, peer_without_secret.get().copied()) => return,
+        () = refused => return,
         () = ended.cancelled() => {}
         () = shared.stop.cancelled() => {}
     }
@@ -146,8 +146,8 @@ struct Acceptor {
     ended: CancellationToken,
     /// Counts the connection towards its peer's limit, once the peer is known.
     permit: Arc<Mutex<Option<PeerPermit>>>,
-    /// The peer, if it was accepted without the shared secret. Set before `admitted` is cancelled.
-    peer_without_secret: Arc<OnceLock<ServerId>>,
+    /// The peer, and whether it has proved the shared secret. Set before `admitted` is cancelled.
+    peer: Arc<OnceLock<(ServerId, bool)>>,
 }
 
 #[tonic::async_trait]
@@ -199,6 +199,15 @@ struct Credentials {
 }
 
 impl Acceptor {
+    /// Waits until a caller that was admitted no longer would be.
+    async fn wait_until_refused(self) {
+        let Some(&(peer, has_secret)) = self.peer.get() else {
+            return std::future::pending().await;
+        };
+        admission::wait_until_refused(&self.shared, peer, has_secret, self.caller.tls.as_deref())
+            .await;
+    }
+
     /// Serves the stream or refuses it.
     fn admit(
         &self,
@@ -403,9 +412,7 @@ impl Acceptor {
         let shared = &self.shared;
         let local = shared.local.lock().clone();
         let (peer, from) = (their_hello.from, self.caller.from);
-        if proof.is_empty() {
-            self.peer_without_secret.get_or_init(|| peer);
-        }
+        self.peer.get_or_init(|| (peer, !proof.is_empty()));
         let policy = shared.secret_policy.as_ref().filter(|_| !proof.is_empty());
         let our_hello = Hello {
             members_with_secret: policy.map_or_else(Vec::new, |it| it.proven_among(local.others())),

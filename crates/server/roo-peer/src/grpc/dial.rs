@@ -37,7 +37,7 @@ use crate::login::{self, OwnLogin, Protocol};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, SecretPolicy, Side};
 use crate::stream::{PeerStream, Purpose, start_monitor};
-use crate::tls::{self, Binding, BoxError};
+use crate::tls::{self, BoxError, TlsPeer};
 use crate::transport::dial::{DialError, begin_login, connect};
 use crate::transport::instances::{Direction, InstanceId};
 use crate::transport::{Shared, admission};
@@ -116,21 +116,17 @@ async fn open(
         let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;
         let handshake = Handshake {
             hello: &hello,
-            binding: peer.map(|peer| peer.binding),
+            tls: peer,
             login,
             endpoint: &endpoint,
         };
         handshake.read_reply(shared, incoming, &steps).await
     };
     let reply = match timeout(shared.parameters.handshake_timeout, open_stream).await {
-        Ok(Ok(reply)) => {
-            let lacks_secret = reply.exchange.is_none();
-            let checked = check_reply(shared, to, &endpoint, reply);
-            if checked.is_ok() && lacks_secret {
-                let end = end_when_secret_required(Arc::clone(shared), to, ended.clone());
-                shared.tasks.spawn(end);
-            }
-            checked
+        Ok(Ok(mut reply)) => {
+            let (has_secret, tls) = (reply.exchange.is_some(), reply.tls.take());
+            check_reply(shared, to, &endpoint, tls.is_some(), reply)
+                .inspect(|_| end_when_refused(shared, to, has_secret, tls, ended))
         }
         Ok(Err(error)) => Err(classify_error(
             shared,
@@ -153,18 +149,26 @@ async fn open(
     reply
 }
 
-/// Ends a stream that was opened without the shared secret, as soon as the peer is required to
-/// authenticate with that secret.
-async fn end_when_secret_required(shared: Arc<Shared>, peer: ServerId, ended: CancellationToken) {
-    let revoked = admission::wait_until_secret_required(&shared, Some(peer));
-    ended.run_until_cancelled(revoked).await;
-    ended.cancel();
+/// Ends a stream as soon as its peer would no longer be accepted.
+fn end_when_refused(
+    shared: &Arc<Shared>,
+    peer: ServerId,
+    has_secret: bool,
+    tls: Option<TlsPeer>,
+    ended: &CancellationToken,
+) {
+    let (this, ended) = (Arc::clone(shared), ended.clone());
+    shared.tasks.spawn(async move {
+        let refused = admission::wait_until_refused(&this, peer, has_secret, tls.as_ref());
+        ended.run_until_cancelled(refused).await;
+        ended.cancel();
+    });
 }
 
 /// The dialling side's state during the handshake.
 struct Handshake<'d> {
     hello: &'d Hello,
-    binding: Option<Binding>,
+    tls: Option<TlsPeer>,
     login: Option<OwnLogin>,
     endpoint: &'d str,
 }
@@ -178,6 +182,7 @@ struct HelloReply {
     exchange: Option<Exchange>,
     /// `None` if this server doesn't log in.
     login: Option<OwnLogin>,
+    tls: Option<TlsPeer>,
 }
 
 impl Handshake<'_> {
@@ -211,6 +216,7 @@ impl Handshake<'_> {
                     incoming,
                     exchange,
                     login: self.login,
+                    tls: self.tls,
                 });
             };
             let sent = steps.send(GateStep::Send(Box::new(reply))).await;
@@ -225,7 +231,7 @@ impl Handshake<'_> {
             purpose: self.hello.purpose,
             dialler_nonce,
             acceptor_nonce,
-            binding: self.binding,
+            binding: self.tls.as_ref().map(|it| it.binding),
         }
     }
 
@@ -343,11 +349,13 @@ fn check_reply(
     shared: &Arc<Shared>,
     to: ServerId,
     endpoint: &str,
+    used_tls: bool,
     HelloReply {
         first,
         incoming,
         exchange,
         login,
+        ..
     }: HelloReply,
 ) -> Result<(Frames, InstanceId), DialError> {
     let (their_hello, refusal) = match first.kind {
@@ -387,7 +395,11 @@ fn check_reply(
     };
     let verdict = verdict.map_err(|reason| Refusal {
         reason,
-        text: handshake::outbound_refusal_text(reason, &local, to, &their_hello, endpoint),
+        text: if reason == RefusalReason::WrongCertificate && shared.pinned_tls().is_some() {
+            tls::key_refusal_text(to, endpoint, used_tls)
+        } else {
+            handshake::outbound_refusal_text(reason, &local, to, &their_hello, endpoint)
+        },
     });
     if let Err(refused) = verdict.and(trust) {
         shared.refusal_log.report(&refused_peer, refused);

@@ -12,12 +12,12 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
 use super::unidentified::PeerPermit;
 use crate::events::RefusalReason;
-use crate::limits::{DNS_CACHE_TTL, DNS_NEGATIVE_TTL};
+use crate::limits::{DNS_CACHE_TTL, DNS_NEGATIVE_TTL, KEY_CHECK_INTERVAL};
 use crate::parameters::Joiners;
 use crate::refusal::Refusal;
 use crate::tls::{self, TlsPeer};
@@ -50,6 +50,9 @@ pub(crate) fn check(
     if !is_member && parameters.joiners == Joiners::Refused {
         return Err(explain(RefusalReason::NotAMember));
     }
+    if let Some(tls) = shared.pinned_tls() {
+        tls.check_key(id, caller.tls.as_deref(), &caller.from.ip())?;
+    }
     let is_authenticated = caller.has_secret || caller.is_logged_in;
     if let (Some(tls), Some(peer)) = (&shared.tls, &caller.tls)
         && !tls.rules.admits(peer, id, ensemble, is_authenticated)
@@ -65,6 +68,27 @@ pub(crate) fn check(
         return Err(explain(RefusalReason::NoSecret));
     }
     Ok(())
+}
+
+/// Waits until an open connection with `peer` would no longer be accepted.
+pub(crate) async fn wait_until_refused(
+    shared: &Shared,
+    peer: ServerId,
+    has_secret: bool,
+    tls: Option<&TlsPeer>,
+) {
+    let key_is_refused = async {
+        let Some(rules) = shared.pinned_tls() else {
+            return pending().await;
+        };
+        while rules.check_key(peer, tls, &"").is_ok() {
+            sleep(KEY_CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = key_is_refused => {}
+        () = wait_until_secret_required(shared, (!has_secret).then_some(peer)) => {}
+    }
 }
 
 /// Waits until the shared secret becomes mandatory for a peer that connected without it. Its stream

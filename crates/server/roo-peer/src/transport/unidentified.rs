@@ -16,8 +16,9 @@ use crate::limits::{MAX_CONNECTIONS_PER_PEER, MAX_JOINERS, MAX_UNIDENTIFIED, RES
 /// How many addresses to remember for each member.
 const MAX_ADDRESSES_PER_MEMBER: usize = 32;
 
+/// The unidentified connections of the peer ports, or of the join port.
 #[derive(Default)]
-pub(crate) struct UnidentifiedConnections(Mutex<Connections>);
+pub struct UnidentifiedConnections(Mutex<Connections>);
 
 #[derive(Default)]
 struct Connections {
@@ -29,16 +30,16 @@ struct Connections {
 }
 
 /// A connection whose peer isn't known yet.
-pub(crate) struct UnidentifiedPermit {
+pub struct UnidentifiedPermit {
     unidentified: Arc<UnidentifiedConnections>,
     number: u64,
     /// Cancelled if the connection must make room for a new one.
-    pub(crate) evicted: CancellationToken,
+    pub evicted: CancellationToken,
 }
 
 impl UnidentifiedConnections {
     /// Adds a connection, and closes another one if there are too many.
-    pub(crate) fn enter(self: &Arc<Self>, from: IpAddr) -> UnidentifiedPermit {
+    pub fn enter(self: &Arc<Self>, from: IpAddr) -> UnidentifiedPermit {
         let evicted = CancellationToken::new();
         let mut connections = self.0.lock();
         let number = connections.next;

@@ -2,6 +2,7 @@
 //! their own. The submodules are the commands that only this port offers.
 
 pub(super) mod clients;
+pub(super) mod credentials;
 pub(super) mod diagnosis;
 pub(super) mod leadership;
 pub(super) mod members;

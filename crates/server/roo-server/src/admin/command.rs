@@ -5,8 +5,8 @@ use roo_proto::ids::SessionId;
 use roo_telemetry::audit::line::Outcome;
 
 use super::client_port::{
-    Context, Reply, clients, diagnosis, leadership, members, run_in_console, sessions, snapshots,
-    tenants, tunnels,
+    Context, Reply, clients, credentials, diagnosis, leadership, members, run_in_console, sessions,
+    snapshots, tenants, tunnels,
 };
 use super::response::{CommandResult, json, object};
 use super::{Admin, environment};
@@ -61,6 +61,7 @@ type TextHandler = fn(&Admin) -> String;
 
 /// All commands, sorted by name.
 pub const COMMANDS: &[Command] = &[
+    client_port(&["adopt"], Right::Superuser, credentials::adopt).audited(),
     four_letter_only(&["apiv"], |_| API_VERSION.into()),
     client_port(&["client_kill"], Right::ChangeAll, clients::kill).audited(),
     client_port(&["client_list"], Right::ChangeAll, clients::list),
@@ -82,6 +83,7 @@ pub const COMMANDS: &[Command] = &[
     .text(Admin::connections_text),
     client_port(&["console_exchange"], Right::Login, tunnels::exchange),
     client_port(&["console_open"], Right::Login, tunnels::open).audited(),
+    client_port(&["credentials"], Right::Superuser, credentials::report),
     client_port(&["diagnosis"], Right::ChangeAll, diagnosis::run),
     public(&["dirs"], |admin, _| {
         let (snapshots, logs) = admin.directory_sizes();

@@ -45,6 +45,7 @@ pub struct ConnectionInfo {
     last_zxid: i64,
     is_reading: bool,
     is_secure: bool,
+    is_local: bool,
 }
 
 /// What a connection's I/O thread knows about it.
@@ -85,6 +86,7 @@ impl ConnectionInfo {
             last_zxid: stats.last_zxid.load(Ordering::Relaxed),
             is_reading: stats.reading.load(Ordering::Relaxed),
             is_secure: stats.is_secure.load(Ordering::Relaxed),
+            is_local: stats.is_local,
         }
     }
 
@@ -92,6 +94,10 @@ impl ConnectionInfo {
     #[must_use]
     pub fn has_session(&self) -> bool {
         self.session != NO_SESSION
+    }
+
+    pub(super) fn uses_plain_port(&self) -> bool {
+        self.has_session() && !self.is_secure && !self.is_local
     }
 
     /// Reads further details from the connection's I/O thread; `None` if the connection has closed.

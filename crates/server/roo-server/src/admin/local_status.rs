@@ -19,8 +19,8 @@ use roo_store::space::Volume;
 use roo_zab::status::{LinkStatus, Status};
 
 use super::Admin;
+use super::connections::ConnectionInfo;
 use super::ensemble::{LOOKING, Mode, zab_state};
-use crate::security::acceptor::time_left;
 use crate::shared::peer_table::PeerInfo;
 
 /// How long to wait for the state's lock. Even if a thread hangs, the status must arrive before
@@ -53,6 +53,7 @@ impl Admin {
             zxid: tree.map(|(zxid, _, _)| zxid),
             sessions: tree.map(|(_, sessions, _)| sessions as u64),
             connections: Some(self.connection_count() as u64),
+            plain_connections: self.plain_connections(),
             outstanding_requests: Some(shared.clients.outstanding.load(Ordering::Relaxed) as u64),
             nodes: tree.map(|(_, _, nodes)| nodes as u64),
             watches: self.metrics.watches().map(|count| count as u64),
@@ -67,8 +68,7 @@ impl Admin {
             tree_memory,
             is_disk_full: self.is_disk_full(),
             disk_days: self.disk_forecast.days_until_full(),
-            client_certificate_ms: self.client_certificate_left().map(millis),
-            peer_certificate_ms: self.peer_certificate_left().map(millis),
+            expirations: shared.server_expirations(),
             backup: self.backup(now),
             health: Some(self.health(disk_usage)),
             ensemble: self
@@ -114,17 +114,11 @@ impl Admin {
         })
     }
 
-    /// How long the certificate that clients see is still valid.
-    fn client_certificate_left(&self) -> Option<Duration> {
-        let tls = self.shared.clients.tls.as_ref()?;
-        tls.time_left(self.shared.clock.wall())
-    }
-
-    /// How long the certificate that other servers see is still valid.
-    fn peer_certificate_left(&self) -> Option<Duration> {
-        let member = self.config.ensemble.as_ref()?;
-        let expiry = member.certificates.as_ref()?.expires_at()?;
-        Some(time_left(expiry, self.shared.clock.wall()))
+    fn plain_connections(&self) -> Option<u64> {
+        (self.shared.clients.tls.is_some() && self.client_address().is_some()).then(|| {
+            let all = ConnectionInfo::all(&self.shared);
+            all.filter(ConnectionInfo::uses_plain_port).count() as u64
+        })
     }
 
     fn ensemble_status(&self, member: &EnsembleConfig, now: Time) -> EnsembleStatus {

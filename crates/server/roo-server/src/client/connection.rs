@@ -83,6 +83,11 @@ pub(crate) struct Connection {
     pub ids: Arc<[Id]>,
     /// Whether the client has logged in with the admin token.
     pub has_token: bool,
+    /// The use of its certificate, in an ensemble of `roo init`.
+    pub certificate_login: Option<Arc<roo_credentials::trust_store::Login>>,
+    /// Whether that must be checked again before the first request. At the TLS handshake, the server may not
+    /// have caught up yet.
+    pub needs_certificate_check: bool,
     /// Requests that the replica hasn't answered yet, oldest first.
     pub in_flight: VecDeque<Pending>,
     /// Input that hasn't been served yet.
@@ -166,6 +171,8 @@ impl Connection {
             last_zxid: Zxid::ZERO,
             ids,
             has_token: false,
+            certificate_login: None,
+            needs_certificate_check: false,
             in_flight: VecDeque::new(),
             input: Vec::new(),
             output: Vec::new(),

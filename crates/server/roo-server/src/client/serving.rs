@@ -413,6 +413,21 @@ impl ServeContext<'_> {
         self.shared.clients.add_outstanding(large_bytes);
     }
 
+    /// Ends the connection and returns false if its certificate was revoked since the TLS handshake.
+    #[cold]
+    fn check_certificate(&self, conn: &mut Connection) -> bool {
+        let (trust, login) = (
+            self.config.pki.trust.as_deref(),
+            conn.certificate_login.as_deref(),
+        );
+        conn.needs_certificate_check =
+            crate::shared::credentials::is_refused(self.shared, trust, login, self.state);
+        if conn.needs_certificate_check {
+            conn.end();
+        }
+        !conn.needs_certificate_check
+    }
+
     /// Serves one packet of a session. `end` is the packet's end in the input.
     fn handle_packet(
         &mut self,
@@ -425,6 +440,9 @@ impl ServeContext<'_> {
             conn.end();
             return Progress::Done;
         };
+        if conn.needs_certificate_check && !self.check_certificate(conn) {
+            return Progress::Done;
+        }
         if matches!(header.op, op_code::AUTH | op_code::SASL) {
             return self.handle_login_packet(slot, conn, header, body);
         }

@@ -12,6 +12,7 @@ use rustls::{ServerConfig, ServerConnection};
 
 use crate::client::stream::Stream;
 use crate::security::acceptor::{Handshake, TlsAcceptor};
+use crate::security::client_certificates::Usage;
 
 /// How long an I/O thread decrypts one client's input before it serves others. A single record may
 /// take longer.
@@ -88,6 +89,7 @@ pub struct Tls {
     session: ServerConnection,
     /// Counts the connection as a handshake in progress; `None` once the handshake is complete.
     handshake: Option<Handshake>,
+    pub(super) certificate_usage: Option<Usage>,
     /// Decrypted bytes that the connection hasn't taken yet.
     unread: usize,
     /// Encrypted bytes that the socket hasn't taken yet.
@@ -135,6 +137,7 @@ impl Tls {
         Ok(Self {
             session: ServerConnection::new(config)?,
             handshake: Some(handshake),
+            certificate_usage: None,
             unread: 0,
             unsent: 0,
             packet_rest: 0,

@@ -195,6 +195,7 @@ pub(super) fn start_links(
             member.tls.checked_names(),
             Arc::clone(&it.in_use),
         )
+        .with_trust_store(config.pki.trust.clone())
     });
     let links = PeerLinks::start(parameters, &servers, tls, events)?;
     if let Some(name) = &member.name {

@@ -20,9 +20,9 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use crate::replication::{forced_recovery, salvage_thread};
-use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::peer_table::Refusal;
+use crate::shared::{Shared, credentials};
 use crate::storage::host::{SlicePart, or_abort};
 
 /// The maximum number of concurrent queries from other servers. Further ones are refused.
@@ -243,7 +243,8 @@ impl PeerEvents for PeerInbox {
             } else if query == super::key_exchange::QUERY {
                 Some(super::key_exchange::respond(&shared))
             } else {
-                forced_recovery::respond(&shared, peer, &query)
+                credentials::respond(&shared, peer, &query)
+                    .or_else(|| forced_recovery::respond(&shared, peer, &query))
                     .or_else(|| Some(shared.console()?.respond(&query)))
             };
             // The server that asked may have closed the connection.

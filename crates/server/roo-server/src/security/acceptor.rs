@@ -7,18 +7,18 @@ mod refusal;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
 
 use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
 use roo_config::client_tls::ClientTlsConfig;
 use roo_proto::acl::Id;
-use roo_proto::ids::{Time, WallTime};
-use roo_tls::{Expiry, ServerTls, TlsError};
+use roo_proto::ids::Time;
+use roo_tls::{ServerTls, TlsError};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 
 use crate::security::auth;
+use crate::security::client_certificates::ClientCertificates;
 
 /// Why a client is refused although its certificate is trusted.
 #[derive(Debug, Error)]
@@ -48,6 +48,7 @@ pub struct TlsAcceptor {
     /// The limit for `handshakes`; 0 means no limit.
     max_handshakes: usize,
     refusals: LogLimiter,
+    pub(crate) client_certificates: ClientCertificates,
 }
 
 impl TlsAcceptor {
@@ -61,14 +62,8 @@ impl TlsAcceptor {
             handshakes: Arc::default(),
             max_handshakes: config.max_handshakes,
             refusals: LogLimiter::for_refusals(),
+            client_certificates: ClientCertificates::default(),
         })
-    }
-
-    /// How long the server's certificates remain valid; zero if one has expired.
-    #[must_use]
-    pub fn time_left(&self, now: WallTime) -> Option<Duration> {
-        let expiry = self.certificates.expires_at()?;
-        Some(time_left(expiry, now))
     }
 
     /// Handshakes in progress.
@@ -146,14 +141,6 @@ impl TlsAcceptor {
         }
         tracing::warn!(%peer, "refused a TLS connection: {why}");
     }
-}
-
-/// How long certificates remain valid; zero if one has expired.
-#[must_use]
-pub fn time_left(expiry: Expiry, now: WallTime) -> Duration {
-    let now = Duration::from_millis(u64::try_from(now.0).unwrap_or(0));
-    let left = expiry.chain.duration_since(UNIX_EPOCH + now);
-    left.unwrap_or_default()
 }
 
 /// A guard that counts a handshake as in progress until it's dropped.

@@ -88,7 +88,8 @@ pub(crate) fn read(disk: &dyn Disk, config: &ServerConfig) -> Result<Option<Secr
 }
 
 /// Where the secret is, unless it's turned off.
-fn path(data_dir: &Path, member: Option<&EnsembleConfig>) -> Option<PathBuf> {
+#[must_use]
+pub fn path(data_dir: &Path, member: Option<&EnsembleConfig>) -> Option<PathBuf> {
     let named = member.and_then(|member| member.secret_file.clone());
     Some(named.unwrap_or_else(|| data_dir.join(SECRET_FILE)))
         .filter(|it| it != Path::new(NO_SECRET))

@@ -3,9 +3,11 @@
 //! The files are read again at regular intervals, because notifications of the file system miss
 //! changes on some volumes of containers.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,21 +16,18 @@ use roo_base::log_limiter::LogLimiter;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_config::peer_certificates::PeerCertificates;
-use roo_credentials::host_dir::HostDir;
-use roo_proto::ids::{Time, WallTime};
+use roo_credentials::registry::Registry;
+use roo_proto::ensemble::Ensemble;
 use roo_telemetry::counters::Counters;
-use roo_tls::{Expiry, ServerTls, TlsError};
+use roo_tls::pki::is_host;
+use roo_tls::{ServerTls, TlsError};
 
-use crate::security::acceptor::time_left;
 use crate::shared::Shared;
 
 /// How often the server looks for new certificates.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-
-/// The server warns when a certificate expires in fewer days than this.
-const DAYS_OF_WARNINGS: u64 = 30;
 
 /// The certificates for one purpose, made from files that can change.
 trait Certificates: Send + Sync {
@@ -38,7 +37,6 @@ trait Certificates: Send + Sync {
     fn rejected_key_store(&self) -> Option<&Path> {
         None
     }
-    fn expires_at(&self) -> Option<Expiry>;
 }
 
 impl Certificates for ServerTls {
@@ -50,10 +48,6 @@ impl Certificates for ServerTls {
             self.reload()
         }
     }
-
-    fn expires_at(&self) -> Option<Expiry> {
-        self.expires_at()
-    }
 }
 
 impl Certificates for PeerCertificates {
@@ -63,10 +57,6 @@ impl Certificates for PeerCertificates {
 
     fn reload(&self, _: Option<&Path>) -> Result<bool, TlsError> {
         self.reload()
-    }
-
-    fn expires_at(&self) -> Option<Expiry> {
-        self.expires_at()
     }
 }
 
@@ -104,7 +94,7 @@ pub fn start(
     if watched.is_empty() {
         return Ok(None);
     }
-    renew(shared, &mut watched, &LogLimiter::default());
+    HostFiles::default().update(shared, &mut watched);
     let (wake, woken) = mpsc::channel();
     let shared = Arc::clone(shared);
     threads.push(spawn("certificates", move || {
@@ -114,13 +104,11 @@ pub fn start(
 }
 
 fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<()>) {
-    let renewal_errors = LogLimiter::default();
+    let mut host_files = HostFiles::default();
+    let mut warnings = ExpirationWarnings::default();
     loop {
-        renew(shared, &mut watched, &renewal_errors);
-        for entry in &mut watched {
-            entry.check_expiry(shared.clock.now(), shared.clock.wall());
-        }
-        let is_requested = match wake.recv_timeout(CERTIFICATE_INTERVAL) {
+        warnings.log(shared);
+        let is_requested = match host_files.wait(shared, &mut watched, wake) {
             Ok(()) => true,
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => return,
@@ -138,20 +126,89 @@ fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<(
     }
 }
 
-/// Renews and reloads the certificates in `pki.dir`, if that is due.
-fn renew(shared: &Shared, watched: &mut [WatchedCertificates], errors: &LogLimiter) {
-    let pki = shared.config.lock().pki.clone();
-    let now = UNIX_EPOCH + Duration::from_millis(shared.clock.wall().0.try_into().unwrap_or(0));
-    match pki.dir.map(|dir| HostDir(dir).renew(now, pki.lifetime)) {
-        Some(Ok(true)) => {
-            for entry in watched {
-                entry.reload(shared, None);
+/// Keeps the files in `pki.dir` in line with the registry and this server's address, and renews its certificates.
+#[derive(Default)]
+struct HostFiles {
+    /// What the files are known to reflect.
+    written: Option<(Arc<Registry>, Arc<Ensemble>)>,
+    errors: LogLimiter,
+}
+
+impl HostFiles {
+    /// Does nothing if the registry and the ensemble are those of the last call.
+    fn update(&mut self, shared: &Shared, watched: &mut [WatchedCertificates]) {
+        let config = Arc::clone(&shared.config.lock());
+        let (Some(trust), Some(member)) = (&config.pki.trust, &config.ensemble) else {
+            return;
+        };
+        let (registry, ensemble) = (trust.registry(), Arc::clone(&shared.ensemble.active.lock()));
+        if self
+            .written
+            .as_ref()
+            .is_some_and(|it| Arc::ptr_eq(&it.0, &registry) && Arc::ptr_eq(&it.1, &ensemble))
+        {
+            return;
+        }
+        let now = UNIX_EPOCH + Duration::from_millis(shared.clock.wall().0.try_into().unwrap_or(0));
+        let addresses = ensemble
+            .members
+            .get(&member.me)
+            .into_iter()
+            .flat_map(|it| &it.addresses);
+        let addresses = Vec::from_iter(
+            addresses
+                .map(|it| it.host.as_str())
+                .filter(|it| is_host(it)),
+        );
+        let saved = trust.dir.write_registry(&registry);
+        if let Err(error) = saved.and_then(|()| {
+            trust
+                .dir
+                .renew(&registry, &trust.key, &addresses, now, config.pki.lifetime)
+        }) {
+            if self.errors.is_due(shared.clock.now()) {
+                tracing::error!(
+                    "cannot renew the certificates: {error}; every member has a copy of the CA's files"
+                );
+            }
+            return;
+        }
+        for entry in watched {
+            entry.reload(shared, None);
+        }
+        trust
+            .stored_revision
+            .store(registry.revision, Ordering::SeqCst);
+        // Until another server has sent the latest key, this is repeated.
+        if let Some(&latest) = registry.trusted_cas().last()
+            && trust.dir.authority(latest).is_ok()
+        {
+            trust.update(|it| {
+                it.hosts
+                    .entry(trust.key.id())
+                    .and_modify(|host| host.ca_generation = latest.1.generation);
+            });
+            self.written = Some((registry, ensemble));
+        }
+    }
+
+    /// Like [`Receiver::recv_timeout`] with [`CERTIFICATE_INTERVAL`], and follows the registry meanwhile.
+    fn wait(
+        &mut self,
+        shared: &Shared,
+        watched: &mut [WatchedCertificates],
+        wake: &Receiver<()>,
+    ) -> Result<(), RecvTimeoutError> {
+        const CHECKS: u32 = 25;
+        self.written = None;
+        for _ in 0..CHECKS {
+            let woken = wake.recv_timeout(CERTIFICATE_INTERVAL / CHECKS);
+            self.update(shared, watched);
+            if woken != Err(RecvTimeoutError::Timeout) {
+                return woken;
             }
         }
-        Some(Err(error)) if errors.is_due(shared.clock.now()) => tracing::error!(
-            "cannot renew the certificates: {error}; every member has a copy of the CA's files"
-        ),
-        _ => {}
+        Err(RecvTimeoutError::Timeout)
     }
 }
 
@@ -163,7 +220,6 @@ struct WatchedCertificates {
     prefix: &'static str,
     /// Why the last reload failed.
     last_error: Option<TlsError>,
-    expiry_warning: LogLimiter,
 }
 
 impl WatchedCertificates {
@@ -177,7 +233,6 @@ impl WatchedCertificates {
             audience,
             prefix,
             last_error: None,
-            expiry_warning: LogLimiter::once_per(DAY),
         }
     }
 
@@ -188,7 +243,6 @@ impl WatchedCertificates {
             Ok(has_changed) => {
                 self.last_error = None;
                 if has_changed {
-                    self.expiry_warning.reset();
                     tracing::info!("new TLS connections with {audience} use the new certificates");
                 }
                 has_changed
@@ -207,29 +261,23 @@ impl WatchedCertificates {
             }
         }
     }
+}
 
-    /// Warns once a day if a certificate expires soon.
-    fn check_expiry(&mut self, now: Time, wall: WallTime) {
-        let Some(expiry) = self.certificates.expires_at() else {
-            return;
-        };
-        let left = time_left(expiry, wall);
-        let days = left.as_secs() / DAY.as_secs();
-        if days >= DAYS_OF_WARNINGS || !self.expiry_warning.is_due(now) {
-            return;
-        }
-        let (audience, prefix, key) = (self.audience, self.prefix, expiry.key);
-        if left.is_zero() {
-            tracing::error!(
-                "the certificate for {audience} has expired, and they refuse it: replace the file \
-                 in {prefix}{key}; a restart isn't needed"
-            );
-        } else {
-            tracing::warn!(
-                days,
-                "the certificate for {audience} expires soon: replace the file in \
-                 {prefix}{key}; a restart isn't needed"
-            );
+/// Logs each expiration once a day, and when it happens. The key is its name, and whether it has
+/// happened.
+#[derive(Default)]
+struct ExpirationWarnings(BTreeMap<(String, bool), LogLimiter>);
+
+impl ExpirationWarnings {
+    fn log(&mut self, shared: &Shared) {
+        let mut previous = std::mem::take(&mut self.0);
+        for it in shared.due_expirations() {
+            let key = (it.what.clone(), it.left_ms == 0);
+            let limiter = previous.remove(&key).unwrap_or(LogLimiter::once_per(DAY));
+            if limiter.is_due(shared.clock.now()) {
+                tracing::warn!("{it}: {}", it.remedy);
+            }
+            self.0.insert(key, limiter);
         }
     }
 }

@@ -12,6 +12,7 @@ use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_proto::ids::Time;
 use roo_replica::effect::CloseReason;
+use roo_replica::event::ConnId;
 use roo_state::watch::WatchFilter;
 use roo_telemetry::stats::ConnectionStats;
 
@@ -19,7 +20,7 @@ use crate::security::acceptor::TlsAcceptor;
 use crate::security::login_throttle::LoginThrottle;
 use crate::shared::abandoned_sessions::AbandonedSessions;
 use crate::shared::event_filter::EventFilter;
-use crate::shared::io_handle::{IoHandle, IoShared, OutboxItem};
+use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
 use crate::shared::large_writes::LargeWrites;
 use crate::shared::recent_disconnects::RecentDisconnects;
 use crate::shared::removals::Removals;
@@ -124,6 +125,19 @@ impl Clients {
         self.outstanding.fetch_sub(requests, Ordering::Relaxed);
         if large_bytes > 0 {
             self.large_bytes.fetch_sub(large_bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Closes a connection at once, on the operator's behalf.
+    pub(crate) fn close(&self, conn: ConnId) {
+        let key = ConnectionKey::of(conn);
+        if let Some(io) = self.io.get(key.io) {
+            let why = CloseReason::Operator;
+            io.shared
+                .lock()
+                .outbox
+                .push(key, OutboxItem::Close { why, flush: false });
+            io.notify();
         }
     }
 

@@ -184,7 +184,7 @@ pub(super) fn joining(view: &View<'_>) -> Vec<Finding> {
             note(
                 format!("server {id} is joining, and has caught up"),
                 consequence,
-                "give it a vote with `roo member add` or `roo member replace`",
+                "give it a vote with `roo member add` or `roo member replace`, or repeat an interrupted `roo join`",
             )
         } else {
             note(

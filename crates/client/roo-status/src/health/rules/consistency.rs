@@ -139,7 +139,7 @@ pub(super) fn wrong_id(Server { name, status, .. }: &Server<'_>) -> Option<Findi
         error(
             format!("server {name} reports the id {id}"),
             "the other servers refuse it",
-            "correct its myid file, or its address in the server.N lines",
+            "correct its myid file and any id in its zoo.cfg, or its address in the server.N lines",
         )
     })
 }

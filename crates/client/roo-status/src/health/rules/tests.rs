@@ -1,11 +1,13 @@
 use roo_proto::ids::Zxid;
+use roo_units::DAY_MS;
 
 use super::*;
+use crate::expiration::{Expiration, NOTICE_MS};
 use crate::health::Details;
 use crate::health::tests::{
     SERVERS, disk, follower, full, leader, looking, member, report, status, stopped, unreachable,
 };
-use crate::responses::{Diagnosis, Problem};
+use crate::responses::{Problem, TrustAdvice};
 use crate::status::{BackupStatus, Latency, Learner, Product, Refusal};
 
 type Change = fn(&mut ServerStatus, &mut Details);
@@ -51,6 +53,36 @@ fn find(rule: Rule, servers: Vec<ServerReport>) -> Option<Finding> {
 
 fn set(details: &mut Details, key: &str, value: &str) {
     details.diagnosis.settings.insert(key.into(), value.into());
+}
+
+fn expiring(days: u64) -> Vec<Expiration> {
+    vec![Expiration {
+        what: "the certificate".into(),
+        left_ms: days * DAY_MS,
+        notice_ms: NOTICE_MS,
+        ..Expiration::default()
+    }]
+}
+
+#[test]
+fn what_all_servers_report_about_credentials_is_shown_once() {
+    let change: Change = |_, it| {
+        it.diagnosis.expirations = expiring(3);
+        it.diagnosis.trust_advice = vec![TrustAdvice {
+            is_warning: false,
+            problem: "the CA isn't saved".into(),
+            remedy: "save it".into(),
+        }];
+    };
+    let servers = [1, 2].map(|id| diagnosed(&id.to_string(), follower(id), change));
+    let found = status(servers.into()).findings;
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|it| (it.severity, &*it.problem))),
+        [
+            (Severity::Warning, "the certificate expires in 3d"),
+            (Severity::Note, "the CA isn't saved")
+        ]
+    );
 }
 
 #[test]
@@ -106,8 +138,8 @@ fn each_problem_of_a_server_is_found() {
             "server 2: the slowest 1 % of disk syncs take 80 ms or more",
         ),
         (
-            |it, _| it.peer_certificate_ms = Some(3 * DAY_MS),
-            "server 2: the certificate of the peer port expires in 3d",
+            |it, _| it.expirations = expiring(3),
+            "server 2: the certificate expires in 3d",
         ),
         (
             |_, it| it.diagnosis.open_files = 900,
@@ -156,12 +188,9 @@ fn each_rule_has_one_set_of_thresholds() {
         (|it, _| it.snapshot_disk = Some(disk(2 << 30)), None),
         (|it, _| it.snapshot_disk = Some(disk(1 << 30)), warning),
         (|it, _| it.snapshot_disk = Some(disk(1023 << 20)), error),
-        (|it, _| it.client_certificate_ms = Some(30 * DAY_MS), None),
-        (
-            |it, _| it.client_certificate_ms = Some(14 * DAY_MS),
-            warning,
-        ),
-        (|it, _| it.client_certificate_ms = Some(13 * DAY_MS), error),
+        (|it, _| it.expirations = expiring(30), None),
+        (|it, _| it.expirations = expiring(14), warning),
+        (|it, _| it.expirations = expiring(13), error),
     ];
     for (at, (change, expected)) in cases.into_iter().enumerate() {
         assert_eq!(

@@ -16,7 +16,7 @@ pub(super) fn rival_leader(server: &Server<'_>) -> Option<Finding> {
             server.name
         ),
         "each side accepts writes that the other doesn't see",
-        "stop the servers of one side, list the current servers in their zoo.cfg, and run `roo recover zoo.cfg --rejoin` on each",
+        "stop the servers of one side, list the current servers in their zoo.cfg or its dynamicConfigFile, and run `roo recover zoo.cfg --rejoin` on each",
     ))
 }
 

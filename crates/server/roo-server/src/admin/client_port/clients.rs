@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use roo_replica::effect::CloseReason;
 use roo_replica::event::ConnId;
 use roo_status::responses::{Client, Clients, Killed};
 
@@ -10,7 +9,6 @@ use super::{Context, Reply, page, sessions};
 use crate::admin::connections::{self, ConnectionInfo};
 use crate::client::administration::Call;
 use crate::shared::Shared;
-use crate::shared::io_handle::{ConnectionKey, OutboxItem};
 
 pub(in crate::admin) fn list(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let shared = &*context.admin.shared;
@@ -34,6 +32,7 @@ fn describe(shared: &Shared, connection: &ConnectionInfo) -> Client {
             .then(|| connection.session.to_string()),
         timeout_ms: connection.timeout_ms,
         users: details.map_or_else(Vec::new, |it| connections::users(&it.ids)),
+        uses_plain_port: connection.uses_plain_port(),
         connected_ms: now.millis_since(connection.established),
         idle_ms: details.map_or(0, |it| now.millis_since(it.last_active)),
         received: connection.received,
@@ -57,13 +56,7 @@ pub(in crate::admin) fn kill(context: &mut Context, call: &Call) -> Result<Reply
         targets.retain(|it| filter.matches(it.address));
     }
     for connection in &targets {
-        let key = ConnectionKey::of(ConnId(connection.id));
-        if let Some(io) = shared.clients.io.get(key.io) {
-            let why = CloseReason::Operator;
-            let close = OutboxItem::Close { why, flush: false };
-            io.shared.lock().outbox.push(key, close);
-            io.notify();
-        }
+        shared.clients.close(ConnId(connection.id));
     }
     let killed = targets.len();
     Reply::json(&Killed { killed })

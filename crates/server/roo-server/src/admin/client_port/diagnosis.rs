@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use roo_base::limits;
 use roo_status::events::Level;
-use roo_status::responses::{Diagnosis, Problem};
+use roo_status::responses::{Diagnosis, Problem, TrustAdvice};
 
 use super::{Context, Reply};
 use crate::admin::Admin;
@@ -50,11 +50,20 @@ impl Admin {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         let backup = shared.backup.as_ref();
         let failure = backup.and_then(|backup| backup.failure.lock().clone());
+        let advice = config.pki.trust.iter().flat_map(|it| it.advice());
+        let advice = advice.map(|it| TrustAdvice {
+            is_warning: it.is_warning,
+            problem: it.problem,
+            remedy: it.remedy,
+        });
         Diagnosis {
             backup_failure: failure.map(|failure| failure.why),
             problems: self.problems(),
             settings: settings.collect(),
             exposures: config.exposures(shared.ensemble.has_secret),
+            exposure_remedy: Some(config.exposure_remedy()),
+            expirations: shared.ensemble_expirations(),
+            trust_advice: advice.collect(),
             has_open_session_passwords: !shared.session_secrets.are_used(),
             open_files: open_files as u64,
             max_open_files: limit.current.unwrap_or(u64::MAX),

@@ -22,6 +22,15 @@ pub(in crate::admin) fn change(context: &mut Context, call: &Call) -> Result<Rep
         remove: call.arguments.get("remove").map(parse_id).transpose()?,
         add: call.arguments.get("add").map(parse_line).transpose()?,
     };
+    if let (Some(trust), Some((id, _))) = (&admin.config.pki.trust, &change.add)
+        && trust.is_authenticated(*id)
+        && !trust.registry().trusts_server(id.0)
+    {
+        return Err(format!(
+            "no host has the credentials of server {}; `roo token create` prints the command that adds one",
+            id.0
+        ));
+    }
     let event = Event::MemberChangeRequested(Box::new(change.clone()));
     let planned = admin.query(move |replica| {
         let zab = replica.zab()?;

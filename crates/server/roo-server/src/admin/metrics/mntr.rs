@@ -23,7 +23,7 @@ impl Metrics {
         }
         let mut out = Vec::new();
         self.collect(|sample, _| {
-            for metric in registry::all() {
+            for metric in registry::all().filter(|it| !it.names_clients()) {
                 // The label's value becomes part of the name. Exporters turn these names into
                 // Prometheus names, in which a version number would be invalid.
                 if metric.label == "version" {

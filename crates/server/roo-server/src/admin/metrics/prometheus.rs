@@ -73,7 +73,7 @@ fn put_sample(out: &mut String, sample: &Sample<'_>) {
 pub(super) fn entries(metrics: &Metrics) -> Vec<(String, Value)> {
     let mut out = Vec::new();
     metrics.collect(|server, recent| {
-        for metric in exported(&metrics.config.metrics) {
+        for metric in exported(&metrics.config.metrics).filter(|it| !it.names_clients()) {
             for_each_sample(metric, server, recent, &mut |sample| {
                 let mut name = sample.name.to_owned();
                 for (index, label) in sample.labels.iter().enumerate() {

@@ -57,6 +57,11 @@ pub(super) enum Reading<'a> {
 }
 
 impl Metric {
+    /// Whether its label may name clients, which `mntr` must not reveal to other clients.
+    pub(super) fn names_clients(&self) -> bool {
+        self.label == "what"
+    }
+
     /// Passes each value to `f`, with the value of its label.
     pub(super) fn read(&self, sample: &MetricsSample<'_>, f: &mut dyn FnMut(&str, Reading<'_>)) {
         let stats = &sample.shared.stats;
@@ -581,13 +586,14 @@ const COMPUTED: &[Metric] = &[
     ),
     gauge(
         "roo_certificate_days_left",
-        "Days until the client port's certificate expires.",
+        "Days until the first of the server's own certificates expires.",
         |sample| Some(sample.certificate_days_left()?.into()),
     ),
-    gauge(
-        "roo_peer_certificate_days_left",
-        "Days until the peer port's certificate expires.",
-        |sample| Some(sample.peer_certificate_days_left()?.into()),
+    labelled_gauge(
+        "roo_expiration_seconds",
+        "what",
+        "Time left for each certificate or revocation list that expires soon. Not in mntr.",
+        |sample| sample.expirations(),
     ),
     gauge(
         "roo_clock_seconds",

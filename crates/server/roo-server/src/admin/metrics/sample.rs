@@ -11,26 +11,25 @@ use roo_config::ServerConfig;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::quota::StatsTrack;
 use roo_replica::{Replica, Role};
+use roo_status::expiration::own_certificate_ms;
 use roo_status::status::TreeMemory;
 use roo_store::disk::Space;
 use roo_store::health::Health;
 use roo_store::space::Volume;
 use roo_telemetry::disk_monitor::DiskUsage;
+use roo_units::DAY_MS;
 use roo_zab::status::Status;
 
 use super::Metrics;
 use super::process::Process;
 use crate::admin::local_status::tree_memory;
 use crate::admin::response::Value;
-use crate::security::acceptor::{TlsAcceptor, time_left};
 use crate::shared::Shared;
 use crate::shared::inbox::{Inbox, Input};
 use crate::shared::tenants::Usage;
 
 /// How long to wait for a lock or for the replica thread.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
-
-const SECONDS_PER_DAY: u64 = 24 * 3600;
 
 pub(super) struct MetricsSample<'a> {
     pub(super) shared: &'a Shared,
@@ -171,15 +170,13 @@ impl<'a> MetricsSample<'a> {
     }
 
     pub(super) fn certificate_days_left(&self) -> Option<u64> {
-        let tls: &TlsAcceptor = self.shared.clients.tls.as_ref()?;
-        let left = tls.time_left(self.shared.clock.wall())?;
-        Some(left.as_secs() / SECONDS_PER_DAY)
+        Some(own_certificate_ms(&self.shared.server_expirations())? / DAY_MS)
     }
 
-    pub(super) fn peer_certificate_days_left(&self) -> Option<u64> {
-        let member = self.config.ensemble.as_ref()?;
-        let expiry = member.certificates.as_ref()?.expires_at()?;
-        Some(time_left(expiry, self.shared.clock.wall()).as_secs() / SECONDS_PER_DAY)
+    pub(super) fn expirations(&self) -> Vec<(String, Value)> {
+        let due = self.shared.due_expirations();
+        due.map(|it| (it.what, (it.left_ms / 1000).into()))
+            .collect()
     }
 
     pub(super) fn clock_seconds(&self) -> i64 {

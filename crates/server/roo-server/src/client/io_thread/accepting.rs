@@ -242,7 +242,8 @@ impl Sockets {
 
     /// Adds a connection from inside the process.
     fn add_local(&mut self, end: ServerEnd, origin: Origin, now: Time) {
-        let stats = ConnectionStats::new(origin.address, now);
+        let mut stats = ConnectionStats::new(origin.address, now);
+        stats.is_local = true;
         stats.is_secure.store(origin.is_secure, Ordering::Relaxed);
         let mut ids = vec![auth::address_id(origin.address.ip())];
         for id in origin.ids {

@@ -6,17 +6,27 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
+use roo_credentials::registry::ClientRefusal;
 use roo_proto::ids::Time;
+use roo_replica::event::ConnId;
 use roo_telemetry::counters::Counters;
+use roo_tls::Lifetime;
+use rustls::CertificateError;
 
 use crate::client::connection::{Connection, Phase};
 use crate::client::stream::Stream;
 use crate::client::transport::{self, Protocol, TlsFailure, Transport};
 use crate::security::acceptor::TlsAcceptor;
-use crate::shared::Shared;
+use crate::shared::{Shared, credentials};
 
 /// Reads and decrypts what a client has sent. Returns the number of bytes.
-pub(super) fn read(shared: &Shared, conn: &mut Connection, buffer: &mut [u8], now: Time) -> usize {
+pub(super) fn read(
+    shared: &Shared,
+    id: ConnId,
+    conn: &mut Connection,
+    buffer: &mut [u8],
+    now: Time,
+) -> usize {
     let Some(acceptor) = &shared.clients.tls else {
         return conn.read(buffer);
     };
@@ -55,15 +65,27 @@ pub(super) fn read(shared: &Shared, conn: &mut Connection, buffer: &mut [u8], no
     conn.readable = received.has_more;
     conn.at_eof = received.at_eof;
     if received.has_completed_handshake {
-        match acceptor.identify(conn.peer.ip(), &conn.ids, tls.certificates()) {
-            Ok(ids) => conn.ids = ids.into(),
+        let ids = acceptor.identify(conn.peer.ip(), &conn.ids, tls.certificates());
+        let admit = |mut ids| {
+            Ok((
+                credentials::admit(shared, tls.certificates(), Some(id.0), &mut ids)?,
+                ids,
+            ))
+        };
+        match ids.map_err(|why| why.to_string()).and_then(admit) {
+            Ok((login, ids)) => {
+                conn.needs_certificate_check = login.is_some();
+                (conn.certificate_login, conn.ids) = (login, ids.into());
+            }
             Err(why) => {
                 Counters::inc(&shared.stats.counters.auth_failed_count);
-                log_refusal(shared, acceptor, conn, &why.to_string(), now);
+                log_refusal(shared, acceptor, conn, &why, now);
                 mark_dead(conn);
                 return 0;
             }
         }
+        let seen = &acceptor.client_certificates;
+        tls.certificate_usage = seen.record(tls.certificates(), shared.clock.system_time());
     }
     received.bytes
 }
@@ -112,7 +134,13 @@ fn handle_tls_failure(
             let counters = &shared.stats.counters;
             Counters::inc(&counters.unsuccessful_handshake);
             Counters::inc(&counters.auth_failed_count);
-            log_refusal(shared, acceptor, conn, &acceptor.explain(error), now);
+            let has_registry = shared.config.lock().pki.trust.is_some();
+            let why = if has_registry && *error == CertificateError::UnknownIssuer.into() {
+                ClientRefusal::Unrecorded.to_string()
+            } else {
+                acceptor.explain(error)
+            };
+            log_refusal(shared, acceptor, conn, &why, now);
         }
         TlsFailure::Tls(error) => {
             tracing::debug!(peer = %conn.peer, %error, "closed a client after a TLS protocol error");
@@ -126,6 +154,12 @@ fn handle_tls_failure(
 
 /// Tells the operator why a client was refused.
 fn log_refusal(shared: &Shared, acceptor: &TlsAcceptor, conn: &Connection, why: &str, now: Time) {
+    let certificate = roo_tls::take_refused_client().or_else(|| match &conn.transport {
+        Transport::Tls(tls) => Lifetime::of(tls.certificates().first()?),
+        Transport::Plain | Transport::Undetermined => None,
+    });
+    let subject = certificate.map(|it| format!(" (subject: {})", it.subject));
+    let why = &format!("{why}{}", subject.unwrap_or_default());
     acceptor.log_refusal(conn.peer, why, now);
     if let Some(audit) = shared.audit() {
         audit.log_denied(&conn.client(), "authenticate", why);

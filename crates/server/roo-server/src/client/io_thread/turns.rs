@@ -20,6 +20,7 @@ use crate::client::scheduler::Scheduler;
 use crate::client::serving::{RoundTally, ServeContext};
 use crate::client::transport::Transport;
 use crate::client::work_budget;
+use crate::shared::io_handle::ConnectionKey;
 use crate::shared::io_handle::IoHandle;
 
 /// The bytes of the shared read buffer that are reserved for each connection in the round.
@@ -52,7 +53,12 @@ impl Sockets {
             let n = match conn.transport {
                 Transport::Plain => conn.read(buffer),
                 Transport::Undetermined | Transport::Tls(_) => {
-                    tls::read(&self.shared, conn, buffer, now)
+                    let key = ConnectionKey {
+                        io: self.index,
+                        slot: slot_of(*slot),
+                        generation: conn.generation,
+                    };
+                    tls::read(&self.shared, key.conn(), conn, buffer, now)
                 }
             };
             if conn.dialect.is_some() {

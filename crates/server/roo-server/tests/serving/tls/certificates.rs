@@ -89,12 +89,17 @@ fn the_trust_store_for_incoming_connections_replaces_the_common_one() {
     Client::connect(server.secure, pki.client_with(Some(&alice)));
     assert!(is_refused(&server, pki.client(Some("CN=alice"))));
     let forger = Authority::from_pem(&alice.certificates, &alice.key).unwrap();
-    let mut forged = forger.client("CN=admin", days(30)).unwrap();
+    let mut forged = forger.client("CN=ad\u{202e}min", days(30)).unwrap();
     forged.certificates.push_str(&alice.certificates);
     assert!(is_refused(&server, pki.client_with(Some(&forged))));
     drop(server);
     let log = fs::read_to_string(file).unwrap();
-    for reason in ["in ssl.server.trustStore.location", "its issuer isn't a CA"] {
+    for reason in [
+        "in ssl.server.trustStore.location",
+        "its issuer isn't a CA",
+        "(subject: CN=alice)",
+        "(subject: CN=ad?min)",
+    ] {
         assert!(log.contains(reason), "{log}");
     }
 }

@@ -1,0 +1,333 @@
+//! The life of credentials in an ensemble of `roo init`: revocations, removed hosts, a new CA, and disasters.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use roo_testkit::text::assert_contains;
+use roo_testkit::wait::await_true;
+
+use super::Host;
+use crate::support::{Background, Output};
+
+impl Host {
+    fn join(&self, line: &str) -> Background {
+        let server = self.start(line);
+        server.await_out("Joined as server");
+        server
+    }
+
+    /// The options for the client whose files are at `name` in this host's home, to connect to `server`.
+    fn client(&self, name: &str, server: &Self) -> String {
+        format!(
+            "--client-configuration {}/{name}.cfg -s 127.0.0.1:{}",
+            self.home.path().display(),
+            server.ports[0]
+        )
+    }
+
+    pub(super) fn await_output(&self, line: &str, part: &str) {
+        await_true(&format!("`roo {line}` prints {part:?}"), || {
+            self.run(line).out.contains(part)
+        });
+    }
+
+    fn copy(&self, from: &str, to: impl AsRef<Path>) {
+        Output::of(
+            Command::new("cp")
+                .args(["-a", from])
+                .arg(to.as_ref())
+                .current_dir(&self.home),
+        )
+        .assert_code(0);
+    }
+
+    /// Issues a certificate in the directory `thief`, with only the two files of this host's CA.
+    fn sign_unrecorded(&self, name: &str) {
+        fs::create_dir_all(self.home.path().join("thief")).unwrap();
+        for file in ["ensemble/ca.pem", "ensemble/ca-key.pem"] {
+            self.copy(file, "thief");
+        }
+        Output::of(
+            self.command(&format!("cert client --dir thief {name}"))
+                .env("ROO_DIR", "none"),
+        )
+        .assert_code(0);
+    }
+
+    /// Asserts that this host's `server` gives a client nothing, and logs why.
+    fn shuts_out(&self, server: &Background, client: &str, why: &str) {
+        let attempt = self.start(&format!("{client} ls /"));
+        server.await_log(why);
+        attempt.signal("KILL");
+        assert_eq!(attempt.ended().out, "");
+    }
+}
+
+fn three_servers([a, b, c]: [&Host; 3]) -> [Background; 3] {
+    let (first, join) = a.init();
+    [first, b.join(&join), c.join(&join)]
+}
+
+#[test]
+fn a_revocation_ends_connections_and_reaches_a_server_that_was_down() {
+    let [a, b, c] = [(); 3].map(|()| Host::new());
+    let [_first, second, third] = three_servers([&a, &b, &c]);
+    a.run("cert client app").assert_code(0);
+    let _connected = a.start(&format!("{} watch /", a.client("client-app", &b)));
+    c.await_output("cert list", "now (1 connection)");
+    drop(third);
+
+    a.run("cert revoke ap")
+        .refused(1, "there is no certificate for ap");
+    a.run("cert revoke app").assert_out("revoked 1 certificate");
+    second.await_log("disconnected the client CN=app");
+    second.await_log("its certificate is revoked (subject: CN=app)");
+    c.shuts_out(
+        &c.start("join"),
+        &a.client("client-app", &c),
+        "its certificate is revoked",
+    );
+    a.run("cert renew client-app.pem").refused(2, "revoked");
+
+    a.run("cert client app --dir new").assert_code(0);
+    a.await_output(
+        &format!("{} whoami", a.client("new/client-app", &b)),
+        "CN=app",
+    );
+}
+
+#[test]
+fn a_revoked_operator_stays_out_after_a_restore_and_so_do_her_tokens() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (server, _) = a.init();
+    a.run("cert client operator").refused(2, "--operator");
+    a.run("cert client alice --operator")
+        .assert_out("a superuser");
+    a.run("cert renew client-alice.pem")
+        .refused(2, "--as-client alice");
+    let alice = a.client("client-alice", &a);
+    let token = a.token(&alice);
+    let node = a.run("get /zookeeper/config/credentials").out;
+    let sabotage = node
+        .trim()
+        .replace(r#""revoked_in":null"#, r#""revoked_in":1"#);
+    Output::of(
+        a.command(&format!("{alice} set /zookeeper/config/credentials"))
+            .arg(sabotage),
+    )
+    .assert_code(0);
+    a.await_output("get /zookeeper/config/credentials", r#""revoked_in":null"#);
+    a.run("backup save old").assert_code(0);
+    a.run("cert revoke alice").assert_out("all join tokens");
+    server.signal("TERM");
+    server.ended().assert_code(0);
+
+    a.run("restore old --new-ensemble restored").assert_code(0);
+    fs::remove_dir_all(a.dir().join("data")).unwrap();
+    a.copy("restored/1", a.dir().join("data"));
+    let server = a.start("init");
+    a.await_output("get /zookeeper/config/credentials", r#""is_revoked":true"#);
+    a.shuts_out(&server, &alice, "its certificate is revoked");
+    b.is_refused(&token, "an operator was removed");
+}
+
+#[test]
+fn nothing_on_a_removed_host_gives_access() {
+    let [a, b, c] = [(); 3].map(|()| Host::new());
+    let (first, join) = a.init();
+    let second = b.join(&join);
+    a.run("cert revoke server.2")
+        .refused(1, "roo member remove 2");
+    a.run("member remove 2").assert_out("roo cert rotate begin");
+    first.await_log("it was removed from the ensemble");
+    second.await_log("refuses this server, which was removed");
+
+    a.shuts_out(
+        &first,
+        &b.client("ensemble/client", &a),
+        "a host that was removed",
+    );
+    c.is_refused(&join, "a host or an operator was removed");
+    a.run("member add 2=127.0.0.1:1:2")
+        .refused(1, "roo token create");
+    b.sign_unrecorded("app");
+    a.shuts_out(
+        &first,
+        &b.client("thief/client-app", &a),
+        "no record of its certificate",
+    );
+    b.copy("thief/client-app.pem", a.home.path());
+    a.run("cert renew client-app.pem").refused(2, "no record");
+    assert_contains(&a.run("doctor").out, "has the CA's key");
+}
+
+#[test]
+fn a_server_that_has_missed_a_join_forms_a_quorum_with_the_new_host() {
+    let [a, b, c, d] = [(); 4].map(|()| Host::new());
+    let [first, second, third] = three_servers([&a, &b, &c]);
+    drop(third);
+    let _fourth = d.join(&a.token("--uses 1"));
+    a.run("member remove 2").assert_code(0);
+    d.await_voters(&[1, 3, 4]);
+    drop((first, second));
+    let _third = c.start("join");
+    c.await_voters(&[1, 3, 4]);
+}
+
+#[test]
+fn the_others_name_the_remedy_for_a_wiped_first_host() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (first, join) = a.init();
+    let second = b.join(&join);
+    drop(first);
+    fs::remove_dir_all(a.dir()).unwrap();
+    let _stranger = a.init();
+    second.await_log("roo join TOKEN --replace 1");
+}
+
+#[test]
+fn the_ca_is_replaced_although_servers_are_killed_between_the_steps() {
+    let [a, b, c] = [(); 3].map(|()| Host::new());
+    let servers = three_servers([&a, &b, &c]);
+    a.run("cert client app --dir old").assert_code(0);
+    a.run("cert rotate begin").assert_out("All servers have it");
+    drop(servers);
+    let [first, _second, third] = [&a, &b, &c].map(|it| it.start("server"));
+    a.await_output("status", "3 of 3");
+    b.run("cert rotate begin").assert_out("CA 2 is the new CA");
+    a.run(&format!("{} ls /", a.client("old/client-app", &b)))
+        .assert_code(0);
+    b.run("cert list").assert_out("valid, old CA");
+
+    a.copy("old/client-app.pem", ".");
+    a.run("cert renew client-app.pem").assert_code(0);
+    assert!(a.home.path().join("client-app.p12").exists());
+    a.run("cert rotate finish")
+        .refused(1, "still depend on the old CA: app");
+    a.run(&format!("{} ls /", a.client("client-app", &a)))
+        .assert_code(0);
+    drop(third);
+    a.await_output("status", "2 of 3");
+    a.run("cert rotate finish").assert_out("Only CA 2");
+
+    let _third = c.start("server");
+    a.await_output("status", "3 of 3");
+    a.run(&format!("{} ls /", a.client("client-app", &c)))
+        .assert_code(0);
+    a.copy("ca.pem", "old");
+    a.shuts_out(&first, &a.client("old/client-app", &a), "(subject: CN=app)");
+    a.run("cert renew old/client-app.pem").assert_code(2);
+}
+
+#[test]
+fn after_a_disaster_applications_keep_their_credentials_and_revoked_ones_stay_out() {
+    let [a, b, c] = [(); 3].map(|()| Host::new());
+    a.run("cert ca --dir company").assert_code(0);
+    let lost = a.start("init --ca company -DmaxClientCnxns=77");
+    lost.await_out("  roo join");
+    for line in [
+        "cert client app",
+        "cert client leaked",
+        "create /kept x",
+        "backup save backup",
+        "cert revoke leaked",
+    ] {
+        a.run(line).assert_code(0);
+    }
+    assert_contains(&a.run("doctor").out, "roo cert save");
+    a.run("cert save saved").assert_code(0);
+    a.run("cert list").assert_code(0);
+    assert!(!a.run("doctor").out.contains("roo cert save"));
+    drop(lost);
+
+    let first = b.start(&format!(
+        "init --from-backup {0}/backup --ca {0}/saved",
+        a.home.path().display()
+    ));
+    let second = c.join(&first.await_out("  roo join").replace("  roo ", ""));
+    a.run(&format!("{} get /kept", a.client("client-app", &c)))
+        .assert_out("x");
+    c.shuts_out(
+        &second,
+        &a.client("client-leaked", &c),
+        "its certificate is revoked",
+    );
+    c.shuts_out(
+        &second,
+        &a.client("ensemble/client", &c),
+        "a host that was removed",
+    );
+    assert_contains(
+        fs::read_to_string(c.dir().join("zoo.cfg")).unwrap(),
+        "maxClientCnxns=77",
+    );
+}
+
+#[test]
+fn a_joining_host_takes_over_the_settings_and_drops_no_protection() {
+    let [a, b, spare] = [(); 3].map(|()| Host::new());
+    let jaas = a.home.path().join("jaas.conf");
+    let users = r#"Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_app="secret"; };"#;
+    fs::write(&jaas, users).unwrap();
+    let first = a.start(&format!(
+        "init -Daudit.enable=true -Daudit.file={}/audit.log -DmetricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider \
+         -DmetricsProvider.httpHost=127.0.0.1 -DmetricsProvider.httpPort={} -Djava.security.auth.login.config={}",
+        a.dir().display(), spare.ports[0], jaas.display()
+    ));
+    let join = first.await_out("  roo join").replace("  roo ", "");
+    fs::remove_file(&jaas).unwrap();
+    b.run(&join)
+        .assert_code(2)
+        .assert_err("copy the file that it needs");
+    fs::write(&jaas, users).unwrap();
+    b.join(&join)
+        .await_log("couldn't take over metricsProvider.httpPort");
+    assert!(b.dir().join("audit.log").exists());
+}
+
+#[test]
+fn a_second_run_refuses_options_that_it_would_ignore() {
+    let a = Host::new();
+    drop(a.init());
+    for (options, remedy) in [
+        ("--host=127.0.0.2", "roo member replace 1 1=127.0.0.2:"),
+        ("-DsnapCount=500", "set snapCount in"),
+        ("--plain-port 2181", "set clientPort in"),
+        ("--from-backup old", "start over"),
+    ] {
+        a.run(&format!("init {options}")).refused(2, remedy);
+    }
+    fs::remove_file(a.dir().join("credentials")).unwrap();
+    a.run("init").refused(2, "every member has a copy");
+}
+
+#[test]
+fn directories_without_a_registry_keep_their_clients_until_those_are_revoked() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (first, join) = a.init();
+    drop((b.join(&join), first));
+    // 0.4.0 had neither file.
+    for file in ["credentials", "host-key.pem"] {
+        for host in [&a, &b] {
+            fs::remove_file(host.dir().join(file)).unwrap();
+        }
+    }
+    a.sign_unrecorded("app");
+    a.sign_unrecorded("unseen");
+
+    let [first, _second] = [&a, &b].map(|it| it.start("server"));
+    a.await_output(
+        &format!("{} whoami", a.client("thief/client-app", &a)),
+        "CN=app",
+    );
+    for name in ["server.1", "server.2", "app"] {
+        b.await_output("cert list", name);
+    }
+    a.run("cert revoke unseen").assert_code(0);
+    a.shuts_out(
+        &first,
+        &a.client("thief/client-unseen", &a),
+        "its certificate is revoked",
+    );
+}

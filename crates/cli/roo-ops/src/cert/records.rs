@@ -1,0 +1,308 @@
+//! `roo cert list`, `revoke` and `save`.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use futures_util::future::join_all;
+use roo_credentials::host_dir::{HOST_KEY, HostDir, SAVED_SETTINGS};
+use roo_credentials::registry::{Client, ClientRefusal, Host, Registry, millis};
+use roo_credentials::trust_store::{REPORT_COMMAND, Report};
+use roo_shell::connect::{self, ConnectArguments};
+use roo_shell::failure::Failure;
+use roo_shell::output::Output;
+use roo_shell::terminal;
+use roo_status::probe::parse_list;
+use roo_units::count;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{create_dir, now};
+use crate::administration::link::EnsembleLinks;
+use crate::registry;
+
+/// How many digits of a fingerprint are shown.
+const ID_LENGTH: usize = 8;
+
+/// How long to wait for a server that may be down.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A line of `roo cert list`. Times are as in RFC 3339.
+#[derive(Serialize)]
+struct Row<'a> {
+    name: String,
+    kind: &'static str,
+    id: &'a str,
+    ca: u32,
+    expires: Option<String>,
+    last_used: Option<String>,
+    connections: usize,
+    state: &'static str,
+}
+
+/// The combined reports of all servers that respond. Says which ones don't.
+///
+/// Waits until each has stored the latest revision in its directory, where no restore can undo it.
+pub(super) async fn survey(connect: &ConnectArguments) -> Result<Report, Failure> {
+    let registry = connect.with_client(registry::read).await?;
+    let stored_revision = registry.revision;
+    let mut all = Report {
+        registry,
+        connections: [].into(),
+        stored_revision,
+    };
+    let connect_timeout = connect.connect_timeout.or(Some(CONNECT_TIMEOUT));
+    let servers = EnsembleLinks::open(&ConnectArguments {
+        connect_timeout,
+        ..connect.clone()
+    })
+    .await?;
+    let requests = servers.links.iter().map(async |link| {
+        let report = registry::poll(async || {
+            let report: Report = link.send_command(REPORT_COMMAND, &[]).await?;
+            Ok(Some(report).filter(|it| it.stored_revision >= stored_revision))
+        });
+        report.await?.ok_or_else(|| {
+            Failure::failed(format!(
+                "server {} hasn't stored the latest change",
+                link.server.name
+            ))
+        })
+    });
+    let (reports, refused) = servers.partition(join_all(requests).await)?;
+    for (_, report) in reports {
+        all.registry.merge(&report.registry);
+        for (id, connections) in report.connections {
+            *all.connections.entry(id).or_default() += connections;
+        }
+    }
+    if let Err(missing) = servers.close(refused).await {
+        terminal::print_stderr(format_args!("roo: {missing}"));
+    }
+    Ok(all)
+}
+
+fn short_id(fingerprint: &str) -> &str {
+    fingerprint.get(..ID_LENGTH).unwrap_or(fingerprint)
+}
+
+fn host_row<'a>((key, host): (&'a String, &Host)) -> Row<'a> {
+    Row {
+        name: format!("server.{} ({})", host.id, host.name()),
+        kind: "host",
+        id: short_id(key),
+        ca: host.revoked_in.unwrap_or(host.ca_generation),
+        expires: None,
+        last_used: None,
+        connections: 0,
+        state: match (host.revoked_in, host.member_in) {
+            (Some(_), _) => "removed",
+            (None, None) => "joining",
+            (None, Some(_)) => "valid",
+        },
+    }
+}
+
+fn client_row<'a>(report: &Report, id: &'a str, client: &Client, is_latest: bool) -> Row<'a> {
+    let time = |ms: i64| Some(jiff::Timestamp::from_second(ms / 1000).ok()?.to_string());
+    Row {
+        name: client.name().escape_debug().to_string(),
+        kind: if client.is_operator {
+            "operator"
+        } else {
+            "client"
+        },
+        id: short_id(id),
+        ca: client.ca_generation,
+        expires: time(client.expires_at).filter(|_| client.expires_at > 0),
+        last_used: client.last_used.and_then(time),
+        connections: report.connections.get(id).copied().unwrap_or(0),
+        state: match report.registry.refusal_of(client) {
+            Some(ClientRefusal::RetiredCa) => "CA replaced",
+            Some(_) => "revoked",
+            None if client.expires_at < millis(now()) => "expired",
+            None if client.ca_generation < report.registry.ca_generation() => "valid, old CA",
+            None if is_latest => "valid",
+            None => "valid, renewed",
+        },
+    }
+}
+
+pub(super) fn list(connect: &ConnectArguments, out: &mut Output) -> Result<(), Failure> {
+    let report = connect::block_on(survey(connect))?;
+    let mut hosts = Vec::from_iter(&report.registry.hosts);
+    hosts.sort_by_key(|(_, it)| it.id);
+    let mut rows = Vec::from_iter(hosts.into_iter().map(host_row));
+    for certificates in report.registry.clients_by_subject().into_values() {
+        rows.extend(
+            certificates
+                .into_iter()
+                .enumerate()
+                .map(|(age, (id, it))| client_row(&report, id, it, age == 0)),
+        );
+    }
+    let cells = rows.iter().map(|row| {
+        let expires = row
+            .expires
+            .as_ref()
+            .and_then(|it| it.split('T').next())
+            .unwrap_or("-");
+        let last_used = match &row.last_used {
+            _ if row.connections > 0 => &format!("now ({})", count(row.connections, "connection")),
+            Some(time) => time.as_str(),
+            None if row.kind == "host" => "-",
+            None => "never",
+        };
+        [
+            &*row.name,
+            row.kind,
+            row.id,
+            &row.ca.to_string(),
+            expires,
+            last_used,
+            row.state,
+        ]
+        .map(str::to_owned)
+    });
+    out.table(
+        ["name", "kind", "id", "ca", "expires", "last use", "state"],
+        cells,
+        &Vec::from_iter(rows.iter().map(|it| json!(it))),
+    )
+}
+
+/// Revokes what `name` stands for, and returns what to tell the operator.
+fn revoke_in(registry: &mut Registry, name: &str, members: &[i64]) -> Result<String, Failure> {
+    let is_named =
+        |(id, it): &(&String, &mut Client)| [it.name(), &it.subject, short_id(id)].contains(&name);
+    let (mut found, mut is_operator) = (0_usize, false);
+    for (_, client) in registry.clients.iter_mut().filter(is_named) {
+        client.is_revoked = true;
+        is_operator |= client.is_operator;
+        found += 1;
+    }
+    if found > 0 {
+        registry.next_revision();
+        let more = if is_operator {
+            ", and all join tokens. Check `roo cert list` for entries that you don't know"
+        } else {
+            ""
+        };
+        return Ok(format!("revoked {}{more}", count(found, "certificate")));
+    }
+    let is_named = |(key, it): &(&String, &Host)| {
+        [it.name(), short_id(key), &format!("server.{}", it.id)].contains(&name)
+    };
+    let host = registry.trusted_hosts().find(is_named).map(|(_, it)| it.id);
+    if let Some(id) = host {
+        if members.contains(&id) {
+            return Err(Failure::failed(format!(
+                "{name} is a member; `roo member remove {id}` removes and revokes it"
+            )));
+        }
+        registry.revoke_hosts(|it| it.id == id);
+        return Ok("revoked this host, and all join tokens".into());
+    }
+    if registry.hosts.iter().any(|it| is_named(&it)) {
+        return Ok("this host was already revoked".into());
+    }
+    let ca = registry.ca_without_records();
+    let ca = ca.ok_or_else(|| {
+        Failure::failed(format!(
+            "there is no certificate for {name}; see `roo cert list`"
+        ))
+    })?;
+    let subject = if name.contains('=') {
+        name.to_owned()
+    } else {
+        format!("CN={name}")
+    };
+    let client = Client {
+        subject,
+        ca_generation: ca.generation,
+        is_revoked: true,
+        ..Client::default()
+    };
+    registry.clients.insert(roo_credentials::hash(name), client);
+    registry.next_revision();
+    Ok("no client has used this name yet, so check its spelling; its older certificates are now refused".into())
+}
+
+pub(super) fn revoke(
+    name: &str,
+    connect: &ConnectArguments,
+    out: &mut Output,
+) -> Result<(), Failure> {
+    connect.run(async |client| {
+        let ensemble =
+            parse_list(&String::from_utf8_lossy(&client.config().await?.data)).unwrap_or_default();
+        let (members, mut text) = (
+            Vec::from_iter(ensemble.members.keys().map(|it| it.0)),
+            String::new(),
+        );
+        registry::update(client, |it| {
+            revoke_in(it, name, &members).map(|outcome| text = outcome)
+        })
+        .await?;
+        if let Err(failure) = survey(connect).await {
+            terminal::print_stderr(format_args!(
+                "roo: cannot confirm the revocation on each server: {failure}"
+            ));
+        }
+        out.result(
+            format_args!("{name}: {text}"),
+            &json!({ "name": name, "revoked": true }),
+        )
+    })
+}
+
+/// Writes what `roo init --ca` needs.
+pub(super) fn save(host: &HostDir, target: &Path, out: &mut Output) -> Result<()> {
+    let (connect, copy, name) = (
+        ConnectArguments::for_operator(host),
+        HostDir(target.into()),
+        target.display(),
+    );
+    let registry = connect.run(registry::read)?;
+    create_dir(target)?;
+    // The files get the directory's owner, and anybody can create a directory in a place such as /tmp.
+    ensure!(
+        roo_store::data_dir::owner(target)
+            .is_some_and(|(user, _)| user == rustix::process::geteuid().as_raw()),
+        Failure::usage(format!(
+            "{name} belongs to another user; name a new directory"
+        ))
+    );
+    let is_earlier_copy =
+        copy.read_registry().is_ok_and(|it| it.id == registry.id) && !copy.path(HOST_KEY).exists();
+    ensure!(
+        is_earlier_copy || fs::read_dir(target)?.next().is_none(),
+        Failure::usage(format!(
+            "{name} isn't empty, and no earlier copy of this ensemble; name a new directory"
+        ))
+    );
+    let keys = host.ca_keys(&registry);
+    ensure!(
+        keys.len() == registry.trusted_cas().len(),
+        "this host lacks the key of a CA; run this on another host, or finish the rotation"
+    );
+    copy.write_ca_keys(&registry, &keys)?;
+    copy.write_registry(&registry)?;
+    let settings = connect.run(async |client| {
+        Ok(client
+            .admin(REPORT_COMMAND, &[("settings", "true")])
+            .await?)
+    })?;
+    copy.write(SAVED_SETTINGS, &settings.json)?;
+    let mark = |current: &mut Registry| {
+        current.saved_revision = current.saved_revision.max(registry.revision);
+        Ok(())
+    };
+    connect.run(async |client| registry::update(client, mark).await)?;
+    let text = format!(
+        "{name} has the CA's key, the list of credentials and the settings. Keep it secret, and away from the hosts.\n\
+         If all hosts are lost, run: roo init --from-backup BACKUP --ca {name}"
+    );
+    Ok(out.result(text, &json!({ "dir": super::absolute(target) }))?)
+}

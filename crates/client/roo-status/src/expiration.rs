@@ -1,0 +1,64 @@
+//! Certificates and revocation lists that will expire, and when to warn of that.
+
+use std::fmt;
+
+use roo_units::{DAY_MS, duration};
+use serde::{Deserialize, Serialize};
+
+/// How long before an expiration the warnings normally begin.
+pub const NOTICE_MS: u64 = 30 * DAY_MS;
+
+/// The notice for something that is valid for `lifetime_ms`. With the normal one, short-lived
+/// certificates and daily revocation lists would always cause a warning.
+#[must_use]
+pub const fn notice_ms(lifetime_ms: u64) -> u64 {
+    if lifetime_ms > 2 * NOTICE_MS {
+        NOTICE_MS
+    } else {
+        lifetime_ms / 4
+    }
+}
+
+/// Something that expires. It's displayed as a sentence.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Expiration {
+    /// For example, "the certificate of the client app".
+    pub what: String,
+    /// Whether the server presents this certificate.
+    pub is_own_certificate: bool,
+    /// 0 once it has expired.
+    pub left_ms: u64,
+    pub notice_ms: u64,
+    pub remedy: String,
+}
+
+impl Expiration {
+    /// Whether it's time to warn.
+    #[must_use]
+    pub const fn is_due(&self) -> bool {
+        self.left_ms < self.notice_ms
+    }
+
+    /// Whether less than 14 of the 30 days are left, or the same share of a shorter notice.
+    #[must_use]
+    pub const fn is_urgent(&self) -> bool {
+        self.left_ms < self.notice_ms / 30 * 14
+    }
+}
+
+impl fmt::Display for Expiration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.left_ms {
+            0 => write!(f, "{} has expired", self.what),
+            ms => write!(f, "{} expires in {}", self.what, duration(ms)),
+        }
+    }
+}
+
+/// The time until the first of a server's own certificates expires.
+#[must_use]
+pub fn own_certificate_ms(expirations: &[Expiration]) -> Option<u64> {
+    let own = expirations.iter().filter(|it| it.is_own_certificate);
+    own.map(|it| it.left_ms).min()
+}

@@ -1,0 +1,129 @@
+//! Applies the registry of an ensemble of `roo init` to this server. `roo-http` keeps the copies of the
+//! registry equal, and `certificate_watch` writes its files.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use roo_credentials::hash;
+use roo_credentials::registry::REGISTRY_PATH;
+use roo_credentials::trust_store::{Login, TrustStore};
+use roo_proto::acl::Id;
+use roo_proto::ids::ServerId;
+use roo_replica::Role;
+use roo_replica::event::ConnId;
+use roo_state::state::State;
+use roo_tls::Description;
+use rustls::pki_types::CertificateDer;
+
+use super::Shared;
+use crate::security::auth::add_id;
+
+/// The query for another server's registry. The hash of the own one follows it, and the response is empty if
+/// the two are equal.
+pub const REGISTRY_QUERY: &str = "credentials ";
+
+/// The query for the private keys of the trusted CAs. The response is a JSON array.
+pub const CA_KEYS_QUERY: &str = "CA keys";
+
+/// Merges the copy of the registry in the tree. That is cheap if it hasn't changed.
+fn merge_tree(shared: &Shared, trust: &TrustStore, state: &State) {
+    trust
+        .ensemble
+        .lock()
+        .clone_from(&shared.ensemble.active.lock());
+    if let Some(node) = state.tree.find(REGISTRY_PATH) {
+        trust.merge_node(
+            state.tree.stat(node).mzxid,
+            state.tree.data(node).unwrap_or_default(),
+        );
+    }
+}
+
+/// Checks a certificate that TLS has accepted against the registry, if there is one, and makes `ids` a
+/// superuser's if it's an operator's. The connection must keep the result, and end when that is revoked.
+///
+/// # Errors
+/// With the reason for a refusal.
+pub fn admit(
+    shared: &Shared,
+    chain: &[CertificateDer<'_>],
+    connection: Option<u64>,
+    ids: &mut Vec<Id>,
+) -> Result<Option<Arc<Login>>, String> {
+    let (Some(trust), Some(leaf)) = (shared.config.lock().pki.trust.clone(), chain.first()) else {
+        return Ok(None);
+    };
+    merge_tree(shared, &trust, &shared.state.read_any_time());
+    let certificate = Description::from_der(leaf).map_err(|error| error.to_string())?;
+    let login = trust.admit_client(certificate, connection, shared.clock.wall().0);
+    let login = login.map_err(|why| why.to_string())?;
+    if login.is_superuser {
+        add_id(ids, Id::new("super", ""));
+    }
+    Ok(Some(login))
+}
+
+/// Whether a certificate that was admitted earlier is refused in `state`.
+pub(crate) fn is_refused(
+    shared: &Shared,
+    trust: Option<&TrustStore>,
+    login: Option<&Login>,
+    state: &State,
+) -> bool {
+    trust.zip(login).is_some_and(|(trust, login)| {
+        merge_tree(shared, trust, state);
+        trust.registry().check_client(&login.certificate).is_err()
+    })
+}
+
+/// Catches up with the tree and the members, and closes the connections of clients that are no longer accepted.
+pub fn enforce(shared: &Shared, trust: &TrustStore) {
+    let ensemble = shared.ensemble.active.lock().clone();
+    let state = shared.state.read();
+    merge_tree(shared, trust, &state);
+    // A host may only be revoked with the knowledge of all that it has signed.
+    let is_current =
+        trust.has_asked_majority.load(Ordering::SeqCst) && state.last_zxid().0 >= ensemble.version;
+    drop(state);
+    // Without a leader, the ensemble may only be known from votes.
+    if matches!(
+        shared.ensemble.role.lock().0,
+        Role::Leading { .. } | Role::Learning { .. }
+    ) {
+        trust.update(|it| it.follow_members(&ensemble, is_current));
+    }
+    let mut refusals = std::collections::BTreeMap::new();
+    for (login, refusal) in trust.review_logins(shared.clock.wall().0) {
+        refusals.insert(login.certificate.subject.clone(), refusal);
+        if let Some(id) = login.connection {
+            shared.clients.close(ConnId(id));
+        }
+    }
+    for (subject, refusal) in refusals {
+        tracing::info!(
+            "disconnected the client {}: {refusal}",
+            subject.escape_debug()
+        );
+    }
+}
+
+/// Answers one of the two queries; `None` for any other.
+pub(crate) fn respond(shared: &Shared, peer: ServerId, query: &[u8]) -> Option<Vec<u8>> {
+    let trust = shared.config.lock().pki.trust.clone()?;
+    let registry = trust.registry();
+    if !trust.is_authenticated(peer) || !registry.trusts_server(peer.0) {
+        return None;
+    }
+    if query == CA_KEYS_QUERY.as_bytes() {
+        return serde_json::to_vec(&trust.dir.ca_keys(&registry)).ok();
+    }
+    let (theirs, own) = (
+        query.strip_prefix(REGISTRY_QUERY.as_bytes())?,
+        registry.to_json(),
+    );
+    Some(if theirs == hash(&own).as_bytes() {
+        Vec::new()
+    } else {
+        own.into()
+    })
+}
