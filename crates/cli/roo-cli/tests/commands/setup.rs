@@ -36,7 +36,7 @@ impl Host {
 
     fn command(&self, line: &str) -> Command {
         let mut command = roo();
-        if ["status", "member ", "session "]
+        if ["status", "doctor", "member ", "session "]
             .iter()
             .any(|it| line.contains(it))
         {

@@ -90,8 +90,9 @@ pub(crate) async fn query_ensemble(connect: &ConnectArguments) -> Result<Ensembl
     Ok(check(reports, ProbeScope::Discovered(ensemble)))
 }
 
-/// Queries the responsive servers again if another one hasn't answered. While that query timed out, the
-/// leader has had time to notice whether the server is frozen. The others would seem to lag behind it.
+/// Queries the responsive servers again if another one hasn't answered. While that query timed out,
+/// the leader has had time to notice whether the server is frozen. If only the leader were queried
+/// again, the other servers would seem to lag behind it.
 async fn refresh_reports(
     mut reports: Vec<ServerReport>,
     four_letter: &FourLetterClient,
@@ -140,7 +141,7 @@ async fn add_member_reports(
                 name,
                 ..given.remove(index)
             }),
-            // During an adoption, some servers have no TLS port yet.
+            // While `--adopt` secures the servers one by one, some have no TLS port yet.
             (None, _)
                 if four_letter.is_encrypted()
                     && let Some((_, Some(address))) = plain_addresses

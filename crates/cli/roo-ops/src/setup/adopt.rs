@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::os::unix::fs::{MetadataExt as _, chown, fchown, symlink};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use roo_client::Reconfig;
@@ -44,6 +45,7 @@ fn plain_client(mut address: SocketAddr) -> ConnectArguments {
     }
     ConnectArguments {
         server: Some(address.to_string()),
+        connect_timeout: Some(Duration::from_secs(10)),
         ..ConnectArguments::default()
     }
 }
@@ -152,7 +154,7 @@ impl Adoption {
             lines.set("clientPortAddress", self.plain_address.ip());
         }
         let config = read_config(&self.file)?;
-        // With `pki.dir`, the server looks for this file there.
+        // With `pki.dir`, the server looks for this file in that directory instead of `dataDir`.
         if let Ok(members) = fs::read_to_string(config.data_dir.join(FALLBACK_FILE)) {
             dir.write(FALLBACK_FILE, &members)?;
         }

@@ -63,7 +63,7 @@ fn a_running_ensemble_is_adopted_with_its_sessions_although_the_command_is_kille
             .until(file, || Ok(b.dir().join(file).exists()))
             .unwrap();
     }
-    b.run(&join).assert_out("Go on with server 3");
+    b.run(&join).assert_out("Continue with server 3");
     servers.pop();
     servers.push(c.start("server old.cfg"));
     await_all();
