@@ -104,7 +104,8 @@ impl DataDir {
         content.is_ok_and(|it| it.is_some_and(|it| !it.is_empty()))
     }
 
-    /// See [`Self::was_used`]. It's only a third line of defence, so a failure doesn't end the start.
+    /// See [`Self::was_used`]. The mark only matters if both metadata files are lost, so a failure
+    /// to write it is ignored.
     pub(crate) fn mark_as_used(&self, disk: &dyn Disk) {
         if let Ok(mut file) = disk.open(&self.root().join(LOCK_FILE), OpenMode::Modify) {
             let _ = file.write_at(0, b"A RooKeeper server locks this file while it runs.\n");

@@ -1,8 +1,7 @@
 //! Moves logs and snapshots out of the data directory into [`ReplacedFiles`], when they are damaged
 //! or a leader's history replaces them.
 //!
-//! Files that a restart would still load are moved newest first, and each move is durable before
-//! the next. So a crash halfway leaves a prefix of the old history, without gaps.
+//! The order of the moves follows the [invariant](crate::invariants) *Newest first*.
 
 use std::path::Path;
 

@@ -1,6 +1,8 @@
 //! Bugs that can be injected into the store and into `roo-node`, to prove that the simulator finds them.
 //!
 //! This requires the feature `injected-bugs`. Without it, the compiler removes the buggy code.
+//!
+//! The *durable mark* in `roo.state` is the zxid up to which the log is known to be synced.
 
 /// A bug in the code between the replica and the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

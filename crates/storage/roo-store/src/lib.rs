@@ -5,6 +5,7 @@
 //!
 //! The modules, in reading order:
 //!
+//! - [`invariants`][]: what holds for the files, even after a crash
 //! - [`disk`][]: the interface to the file system; [`sim_disk`]: a simulated one that loses unsynced
 //!   data; [`overlay_disk`]: one that keeps all changes in memory
 //! - [`unsynced_disk`][]: the file system without syncs, for temporary servers
@@ -44,6 +45,7 @@ pub mod health;
 pub mod history;
 pub mod history_replacement;
 pub mod injected_bugs;
+pub mod invariants;
 pub mod keys;
 pub mod log;
 pub mod log_location;

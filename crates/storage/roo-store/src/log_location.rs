@@ -126,8 +126,8 @@ impl Layout {
         meta.logs == self.location && (is_paired || self.location == LogLocation::InDataDir)
     }
 
-    /// Whether a server can do no better than to continue in this log directory: it's empty or one of its
-    /// former ones, and no newer logs are in sight.
+    /// Whether this is the best log directory that the server can still use: it's empty or one that
+    /// the server has used before, and the directory of the last start has no newer logs.
     pub(crate) fn is_best_available(&self, meta: &Meta) -> bool {
         let is_former =
             matches!(self.pair_id, Ok(Some(id)) if (id ^ meta.pair_id) & OWNER_BITS == 0);
@@ -159,7 +159,8 @@ impl Layout {
             LogLocation::InDataDir => &self.data_root,
             LogLocation::At(path) => path,
         };
-        // The original of a live copy may be on this machine, and has newer logs.
+        // Ignore newer logs if this is a copy of a running server: they may be the original's, on
+        // the same machine.
         let lacks_logs = !self.has_logs || (self.newer_log_dir.is_some() && !is_live_copy);
         // Without a snapshot, the directory is new or emptied, and can't serve outdated data. If there are
         // logs, `roo.state` shows whether they are complete.

@@ -136,6 +136,7 @@ pub(crate) fn replace(
         disk.rename(&staged, path).at("rename", &staged)?;
         Ok(file)
     };
-    // A server may go on after a failure, and must then find the file that it has open.
+    // Remove `NAME.next` after a failure. The server may go on updating the old file, which readers
+    // would otherwise ignore.
     write().inspect_err(|_| _ = disk.remove(&staged))
 }

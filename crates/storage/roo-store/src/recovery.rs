@@ -1,11 +1,12 @@
 //! Loads a server's snapshot and logs at startup, and verifies that they are complete.
 //!
-//! [`StartPlan::read`] decides what the metadata files prove.
-//! [`open()`] loads the newest usable snapshot and the records after it, compares them with
-//! `roo.state`, and returns the [`crate::store::Store`] that continues the history. Tools that only
-//! read use `roo-history`.
+//! A start has two steps. [`StartPlan::read`] reads `roo.meta` and `roo.state`, and determines
+//! where the files come from. [`open()`] then loads the newest usable snapshot and the records
+//! after it, checks them against the [invariants](crate::invariants), and returns the
+//! [`crate::store::Store`] that continues the history. Tools that only read use `roo-history`.
 
 mod open;
+mod origin;
 mod plan;
 mod scan;
 
@@ -32,8 +33,11 @@ use crate::state_file::StoredState;
 /// Maximum number of snapshots to try. Java: `FileSnap.findNValidSnapshots(100)`.
 const MAX_CANDIDATES: usize = 100;
 
-/// Whether the `version-2` at `dir` was copied while its server was running. A copy that overtakes the server
-/// reads padding, and then later records, so its newest log may end like a write that wasn't synced.
+/// Whether the `version-2` at `dir` may have been copied while its server was running.
+///
+/// The newest log of such a copy can have a hole near its end: the copying program read
+/// preallocated zeros, and then records that the server had written in the meantime. Readers should
+/// treat that like an unfinished write, not as damage.
 #[must_use]
 pub fn is_live_copy(disk: &dyn Disk, dir: &Path) -> bool {
     let found = StoredState::find(&metadata_file::reader(disk), dir)
@@ -85,8 +89,8 @@ pub struct Settings {
 /// What a start has found.
 #[derive(Debug)]
 pub struct OpenReport {
-    /// The snapshot that was loaded. Without one, the caller must write one before the first record,
-    /// because Apache's server doesn't start from logs alone.
+    /// The snapshot that was loaded. If there is none, the caller must write one
+    /// ([invariant](crate::invariants) *Snapshot first*).
     pub snapshot: Option<Zxid>,
     /// Snapshots that were ignored because they are incomplete.
     pub unfinished: Vec<PathBuf>,
@@ -135,8 +139,9 @@ impl Snapshots {
     /// never newer than the log. A newer one proves that changes were lost: it was probably
     /// complete, perhaps received from a leader, and has been damaged since.
     fn find_proof_of_loss(&self, last: Zxid) -> Option<(Zxid, StoreError)> {
-        // A zxid with the counter 0 belongs to no record, so it may be ahead of the log. Apache's
-        // server may have been stopped while it wrote such a snapshot, but then it has older data.
+        // A snapshot from the start of an epoch (counter 0) proves nothing, because no record has
+        // its zxid: Apache's server may simply have stopped while writing it. But that would leave
+        // older data, so it does prove a loss if there is nothing else.
         let is_empty = self.candidates.is_empty() && last == Zxid::ZERO;
         let lost = |file: &&SnapshotFile| {
             !file.temporary && file.zxid > last && (is_empty || file.zxid.counter() > 0)

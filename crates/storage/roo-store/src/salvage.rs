@@ -11,6 +11,10 @@
 //!
 //! That start verifies the log like one that an operator has put back. Nothing else is changed, so
 //! a crash at any moment is harmless, and the election's rules apply as usual.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. A *position* is a server's current epoch and last zxid. The
+//! *durable mark* in `roo.state` is the zxid up to which the log is known to be synced.
 
 mod damaged_log;
 mod source;
@@ -201,7 +205,7 @@ impl Salvage {
         peers: BTreeMap<ServerId, Status>,
     ) -> Result<bool, StoreError> {
         if self.logs.is_none() {
-            // An error isn't repeated in the next round.
+            // If opening the logs fails, the empty list keeps later rounds from trying again.
             self.logs = Some(Vec::new());
             self.logs = Some(self.open_logs()?);
         }
@@ -239,7 +243,8 @@ impl Salvage {
         let since = history.damaged_since.as_deref();
         let dirs = since.map(|date| damaged_since(disk, &history.logs, date));
         let dirs = dirs.unwrap_or_default();
-        // If the disk damaged yet another rebuilt log, the start would remove the original files.
+        // A start only keeps `MAX_DAMAGED_DIRS` directories of damaged files. Stop rebuilding at
+        // that limit, or one more damaged log would displace the original files.
         self.may_rebuild &= dirs.len() < MAX_DAMAGED_DIRS;
         let mut logs = Vec::new();
         for dir in [&history.logs].into_iter().chain(&dirs) {
@@ -264,7 +269,8 @@ impl Salvage {
             && !finder.host.is_cancelled()
         {
             let records = finder.find(next);
-            // A start replaces a lost first snapshot with an empty tree, which may be wrong.
+            // A start replaces a lost first snapshot with an empty tree. Check by the first
+            // record's digest that the history really began with one.
             let fits = |first| last > Zxid::ZERO || finder.host.follows_empty_tree(first);
             if !records.first().is_some_and(fits) {
                 break;

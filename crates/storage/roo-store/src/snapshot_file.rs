@@ -41,7 +41,8 @@ const READ_BYTES: usize = 1 << 18;
 /// large snapshot, the log's syncs, and so the clients, would have to wait until all of it is
 /// written.
 const SYNC_STEP: u64 = 1 << 20;
-/// The same for a leader's snapshot. Nothing is logged meanwhile, and an election may wait for it.
+/// How many bytes of a leader's snapshot to write between two syncs. It's more, because nothing is
+/// logged meanwhile, and an election may wait for the snapshot.
 const RECEIVED_SYNC_STEP: u64 = 64 << 20;
 
 /// The digest of the tree at a zxid.

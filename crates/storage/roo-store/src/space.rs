@@ -13,7 +13,8 @@ use crate::disk::Disk;
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{Compression, TEMPORARY_PREFIX, list_logs, list_snapshots};
 
-/// The most free space, besides that for the next snapshot, for which a server gives up files.
+/// With this much space left after the next snapshot, a volume is never critical, however large it
+/// is.
 const MAX_RESERVE_BYTES: u64 = 1 << 30;
 
 /// The most free space that a snapshot must leave for the log.
@@ -25,7 +26,7 @@ const MIN_ADVISED_LOG_BYTES: u64 = 256 << 20;
 /// The snapshots that a server is going to write.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPlan {
-    /// The size of one, without compression.
+    /// The size of one snapshot in bytes, without compression.
     pub bytes: u64,
     pub compression: Compression,
     /// How many a purge keeps; 0 if the server doesn't purge.

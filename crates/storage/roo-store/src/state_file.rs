@@ -33,16 +33,12 @@ use crate::small_file::{self, CHECKSUM_LEN, put_hex, with_checksum};
 pub const NAME: &str = "roo.state";
 const DURABLE: &[u8] = b"durable=";
 
-/// The content of the file.
+/// The content of the file. [`crate::invariants`] says when each part must be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredState {
-    /// The zxid up to which the log is known to be synced. It's raised only after a sync, and
-    /// durably lowered before records are removed. So a history that ends before it has lost
-    /// records that may have been acknowledged. With `forceSync=no`, it's never raised.
+    /// The zxid up to which the log is known to be synced.
     pub durable_mark: Zxid,
-    /// The zxid up to which the history is known to be committed. It's never raised beyond the
-    /// synced records, but may exceed `durable_mark`: with `forceSync=no`, or if a power failure
-    /// keeps only one of their two sectors.
+    /// The zxid up to which the history is known to be committed.
     pub commit_mark: Zxid,
     /// The zxids that this server has seen other voters acknowledge. A voter that comes back with
     /// less has lost data. Entries that don't fit into the sector aren't stored.
@@ -50,19 +46,15 @@ pub struct StoredState {
     /// The file's own [`Disk::file_id`], which a copy doesn't have. It's renewed whenever the file
     /// is replaced.
     pub file_id: String,
-    /// The server that wrote the file, and its epochs; `None` for a standalone server. An epoch is
-    /// raised here before it's raised in `acceptedEpoch` or `currentEpoch`, so a higher epoch in
-    /// those files wasn't written by this server.
+    /// The server that wrote the file, and its epochs; `None` for a standalone server.
     pub member: Option<(ServerId, Epochs)>,
     /// A copy of the record in `roo.meta`, as it was when this file was replaced.
     pub cluster: Option<ClusterRecord>,
-    /// The last zxid before each epoch. An entry is saved before the epoch's first record is
-    /// written.
+    /// The last zxid before each epoch.
     pub predecessors: Predecessors,
-    /// The ancestry of the history. An epoch is saved here before its first record is written.
+    /// The ancestry of the history.
     pub lineage: Lineage,
-    /// The recovery status and recent damage. A recovery is saved here before any part of the
-    /// history is moved aside for it.
+    /// The recovery status and recent damage.
     pub health: Health,
     /// The date in the name of the first directory to which the current recovery has moved lost
     /// records. Older directories may belong to another history. Meaningless without a recovery.

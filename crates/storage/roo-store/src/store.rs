@@ -1,13 +1,14 @@
 //! The files of a running server, and the order in which they change.
 //!
 //! The server and the simulator make all changes to their history through a [`Store`], which
-//! [`crate::recovery::open`] creates. The writes are ordered so that after a crash at any moment,
-//! the next start either finds a complete history or detects that it's incomplete.
-//!
-//! For that, `roo.state` records the *durable mark* (how far the log is synced), the *commit mark*
-//! (how far it's committed) and each epoch's *predecessor* (the last zxid before it).
+//! [`crate::recovery::open`] creates. It orders its writes so that the
+//! [invariants](crate::invariants) of the data directory hold after a crash at any moment.
 //!
 //! After an error, nothing is known about the files, and the process must end.
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
+//! history. The *durable mark* in `roo.state` is the zxid up to which the log is known to be
+//! synced. An epoch's *predecessor* is the last zxid before it.
 
 mod lineage;
 mod repair;
@@ -300,8 +301,7 @@ impl Store {
                 self.apply_staged_lineage();
             }
         }
-        // Update `roo.state` before the epoch file. If the epoch file were ahead after a crash, the
-        // next start would conclude that another program has used the directory.
+        // Safety of order: `roo.state` is saved first (invariant *Epoch files follow*).
         epoch_file::store_after(disk, dir, which, epoch, &mut || self.save())
     }
 

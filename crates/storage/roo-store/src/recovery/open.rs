@@ -1,10 +1,8 @@
 //! Decides whether a server can trust its files, and makes them safe to continue from.
 //!
-//! The files are compared with `roo.state`, which has the *durable mark* (how far the log was
-//! synced), the *commit mark* (how far it's committed) and each epoch's *predecessor* (the last
-//! zxid before it). A member that may have lost data is *recovering*: it counts towards no quorum
-//! until it has a leader's history. "Another program" is one that has used the directory without
-//! updating `roo.state`, such as Apache's server.
+//! The history is compared with `roo.state`; the files' [`Origin`] determines how much that proves.
+//! If data may be missing, a member starts as recovering, and a standalone server refuses to start.
+//! [`crate::invariants`] defines the terms and the invariants that are named here.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,6 +11,8 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, Position, Recovering};
 
+use super::origin::{Origin, Shutdown};
+use super::plan::Mode;
 use super::scan::{ExpectedLogs, Loss, Scan, scan};
 use super::{Loader, OpenReport, Settings, StartPlan, make_durable};
 use crate::data_dir::DataDir;
@@ -31,8 +31,8 @@ use crate::state_file::StoredState;
 use crate::store::{Store, refuse_endless_repairs};
 use crate::{metadata_file, small_file};
 
-/// How far another program can plausibly have raised an epoch. Leaders refuse learners that are
-/// much further ahead.
+/// An epoch file that is further ahead of `roo.state` than this is considered damaged, rather than
+/// written by another program.
 const MAX_FOREIGN_EPOCHS: u32 = 1 << 19;
 
 /// Loads the history of a data directory into `loader`, and returns the store that continues it.
@@ -54,8 +54,9 @@ pub fn open(
         return Err(error);
     }
     if plan.gives_up_logs {
-        // New logs beside those of a former directory would leave a hole in the history, which Apache's
-        // server would pass on to its learners.
+        // The log directory may be one that the server used long ago. Its old logs and the new ones
+        // would have a gap between them, which Apache ZooKeeper would pass on to its learners after
+        // a rollback.
         let mut old = ReplacedFiles::new(disk.as_ref(), dir, Reason::Replaced, &settings.date)?;
         move_logs(disk.as_ref(), dir, |_| true, &mut old)?;
     }
@@ -73,14 +74,8 @@ struct Startup<'a> {
     settings: &'a Settings,
     /// The content of `roo.state`: first as it was read, then updated for writing it back.
     state: StoredState,
-    /// Whether there was an intact `roo.state`.
-    has_state: bool,
-    /// Whether the files may have been copied one by one while a server was writing them. The marks in
-    /// `roo.state` can then be ahead of the logs, although the original has lost nothing.
-    is_live_copy: bool,
-    /// Whether the server that wrote `roo.state` stopped cleanly.
-    was_closed: bool,
-    /// The durable mark as it was read.
+    /// The durable mark before this start adjusts it to the history; zero if it's unknown or
+    /// outdated.
     stored_mark: Zxid,
     plan: StartPlan,
 }
@@ -92,7 +87,6 @@ impl<'a> Startup<'a> {
         settings: &'a Settings,
         mut plan: StartPlan,
     ) -> Self {
-        let (has_state, is_live_copy) = (plan.state.is_some(), plan.is_live_copy());
         let mut state = plan.state.take().unwrap_or_default();
         // A program that has adopted a later epoch here may have truncated the log. The old durable mark
         // would then report a loss that didn't happen.
@@ -104,18 +98,16 @@ impl<'a> Startup<'a> {
         {
             state.durable_mark = Zxid::ZERO;
         }
-        if plan.is_copy {
-            // The other servers' copies may have been taken earlier.
+        if plan.origin.is_copy() {
+            // If the whole ensemble was restored, the other servers' copies may be older than this
+            // one. Forget what they had acknowledged, so as not to report that as a loss.
             state.witnessed.clear();
         }
-        let was_closed = std::mem::take(&mut state.is_closed);
+        state.is_closed = false;
         Self {
             disk,
             dir,
             settings,
-            has_state,
-            is_live_copy,
-            was_closed,
             stored_mark: state.durable_mark,
             state,
             plan,
@@ -132,15 +124,15 @@ impl<'a> Startup<'a> {
     }
 
     fn expected_logs(&self) -> ExpectedLogs {
-        let trusts_mark = self.has_state && !self.is_live_copy;
+        let origin = self.plan.origin;
         let is_member = self.state.member.is_some() && self.settings.member.is_some();
         let defers_uncommitted = is_member && self.settings.max_unapplied_bytes > 0;
         ExpectedLogs {
-            durable_mark: trusts_mark.then_some(self.stored_mark),
+            durable_mark: origin.has_reliable_mark().then_some(self.stored_mark),
             commit_mark: defers_uncommitted.then_some(self.state.commit_mark),
             predecessors: self.state.predecessors.clone(),
             is_member,
-            is_live_copy: self.is_live_copy,
+            is_live_copy: origin.is_live_copy(),
             predecessors_required_upto: self.predecessors_required_upto(),
         }
     }
@@ -150,13 +142,13 @@ impl<'a> Startup<'a> {
     /// them.
     fn predecessors_required_upto(&self) -> Zxid {
         if self.settings.member.is_none()
-            || self.plan.is_forced
+            || self.plan.mode == Mode::Forced
             || injected_bugs::has(Bug::UnverifiedEpochs)
         {
             Zxid::ZERO
         } else if self.may_lack_predecessors() {
             Zxid(i64::MAX)
-        } else if self.has_state {
+        } else if self.plan.origin.has_state() {
             self.state.durable_mark.max(self.state.commit_mark)
         } else {
             Zxid::ZERO
@@ -169,20 +161,19 @@ impl<'a> Startup<'a> {
     fn may_lack_predecessors(&self) -> bool {
         let recovering = self.state.health.recovering;
         !self.plan.recovery_reasons.is_empty()
-            || self.plan.is_state_replaced
+            || matches!(self.plan.origin, Origin::ReplacedState(_))
             || recovering.is_some_and(|it| it.cause >= Cause::Damage)
     }
 
-    /// The loss in `scan`, unless it's only where a live copy ends: the server has truncated a log after it
-    /// was copied.
+    /// The loss that `scan` has found, unless [`Origin::may_have_truncated_records`] explains it.
     fn damage<'s>(&self, scan: &'s Scan) -> Option<&'s Loss> {
-        let may_end_early = self.is_live_copy && !self.plan.is_state_replaced;
+        let may_end_early = self.plan.origin.may_have_truncated_records();
         scan.loss
             .as_ref()
             .filter(|it| !(may_end_early && it.is_truncated))
     }
 
-    /// How far the history of a copy's original is known to have reached.
+    /// For a copy: the highest zxid that the original directory is known to have contained.
     fn original_last(&self, scan: &Scan) -> Zxid {
         let reached = scan
             .loss
@@ -214,12 +205,12 @@ impl<'a> Startup<'a> {
                 .clone()
                 .map(|error| (Cause::Unverified, error)),
         );
-        if !self.has_state {
+        if !self.plan.origin.has_state() {
             self.state.inherited = last;
         }
-        // A wrong digest means that the server would serve wrong data. But a standalone server has
-        // no peer to repair it from, so a mismatch in inherited data must not keep it from
-        // starting.
+        // A wrong digest means that the server would serve wrong data. It's only tolerated on a
+        // standalone server, which has no peer to repair it from, and only if the digest was
+        // inherited; see `StoredState::inherited`.
         if !matches_digest && (self.settings.member.is_some() || last > self.state.inherited) {
             let what = "the data doesn't match the digest in the files";
             self.add_recovery_reason(Cause::Mismatch, self.dir.snapshots.clone(), what);
@@ -241,22 +232,12 @@ impl<'a> Startup<'a> {
         if !found.is_empty() {
             state.health.add(self.settings.now, &found.join("; "));
         }
-        if self.plan.is_forced
-            && (state.health.recovering.is_some() || !self.plan.recovery_reasons.is_empty())
-        {
-            state.health.forced_at = Some(self.settings.now);
+        match self.plan.mode {
+            Mode::Forced => self.accept_loss(last),
+            // An earlier `roo recover` doesn't cover new damage, or a copy of the directory.
+            Mode::Normal => state.is_forced &= state.health.recovering.is_none(),
         }
-        // The operator has accepted the loss. Zxids witnessed before it must not be used to accuse
-        // other voters of having lost data.
-        if self.plan.is_forced && state.health.recovering.take().is_some() {
-            state.is_forced = true;
-            state.witnessed.clear();
-        }
-        // An operator's order doesn't cover later damage, or a copy of the directory.
-        state.is_forced &= state.health.recovering.is_none();
-        if self.plan.is_forced {
-            state.inherited = last;
-        }
+        let state = &mut self.state;
         state.predecessors = scan.predecessors.clone();
 
         // Marks beyond the remaining history would wrongly cover the records that are appended
@@ -266,8 +247,24 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
+    /// For a forced start: ends any recovery, and accepts the history up to `last` as it is.
+    fn accept_loss(&mut self, last: Zxid) {
+        let state = &mut self.state;
+        let was_recovering = state.health.recovering.take().is_some();
+        if was_recovering || !self.plan.recovery_reasons.is_empty() {
+            state.health.forced_at = Some(self.settings.now);
+        }
+        if was_recovering {
+            state.is_forced = true;
+            // Other voters must not be reported for lacking writes that the operator has given up.
+            state.witnessed.clear();
+        }
+        state.inherited = last;
+    }
+
     fn assess_standalone(&mut self, last: Zxid) -> Result<(), StoreError> {
-        // Otherwise, restarting a recovering member as standalone would serve its incomplete data.
+        // An operator may restart a recovering member as a standalone server. It must not serve its
+        // incomplete data then.
         if self.state.has_incomplete_history(last) {
             let what =
                 "this server was recovering in its ensemble, and its data is incomplete or wrong";
@@ -284,7 +281,7 @@ impl<'a> Startup<'a> {
         }
         self.state.witnessed.clear();
         match self.plan.recovery_reasons.first() {
-            Some((_, error)) if !self.plan.is_forced => Err(error.clone()),
+            Some((_, error)) if self.plan.mode == Mode::Normal => Err(error.clone()),
             _ => Ok(()),
         }
     }
@@ -293,15 +290,14 @@ impl<'a> Startup<'a> {
         let last = scan.replayed.last;
         // An old copy lacks later promises and acknowledged writes, so its vote could elect a
         // leader that lacks them too.
-        if self.plan.is_copy && !injected_bugs::has(Bug::TrustedCopy) {
+        if self.plan.origin.is_copy() && !injected_bugs::has(Bug::TrustedCopy) {
             let what = "this is a copy of a data directory, which may be old";
             self.add_recovery_reason(Cause::Copy, self.dir.snapshots.clone(), what);
         }
         let was_member = self.state.member.is_some();
         let mut epochs = self.epochs(last)?;
-        if !self.has_state && scan.snapshot.is_none() && last == Zxid::ZERO {
-            // At most the epoch files are left. With its old current epoch, a server without any
-            // data could win an election.
+        if !self.plan.origin.has_state() && scan.snapshot.is_none() && last == Zxid::ZERO {
+            // The data is gone, but `currentEpoch` may be left (invariant *Honest epoch*).
             epochs.current = 0;
         }
         if let Some(Recovering {
@@ -320,7 +316,7 @@ impl<'a> Startup<'a> {
             };
             epochs.current = epochs.current.max(restored_epoch.min(epochs.accepted));
         }
-        if self.is_live_copy && last < self.original_last(scan) {
+        if self.plan.origin.is_live_copy() && last < self.original_last(scan) {
             // The logs may have been copied before the current epoch began.
             epochs.current = epochs.current.min(last.epoch());
         }
@@ -331,15 +327,14 @@ impl<'a> Startup<'a> {
         };
         if reached > last {
             highest_known.epoch = highest_known.epoch.max(reached.epoch());
-            // The remaining log may lack a part of the history with which the current epoch began.
-            // With that epoch, this server could win an election against one that has more data.
+            // The lost records may precede the current epoch (invariant *Honest epoch*).
             epochs.current = epochs.current.min(last.epoch());
         }
         self.state.member = Some((me, epochs));
-        // An empty member may have lost its disk, so it must not count towards a quorum. A server
-        // that has only a part of its first leader's history (current epoch 0) is also empty, but
-        // not one with data from running standalone. This is only decided at a member's first
-        // start; `roo.state` remembers the result.
+        // A member without data may have lost its disk, so it starts as recovering. Until it has
+        // adopted an epoch, it counts as empty even if it has records, because they may be only a
+        // part of a leader's history. Data from a standalone server is complete, though. Later
+        // starts find this decision in `roo.state`.
         let has_standalone_data = last > Zxid::ZERO && epochs.accepted == 0;
         let is_empty = !was_member && epochs.current == 0 && !has_standalone_data;
         let causes = self
@@ -402,10 +397,12 @@ impl<'a> Startup<'a> {
             .max(stored.accepted)
             .max(last.epoch());
         let current = read(EpochFile::Current)?;
-        // The marks in an outdated `roo.state` can't prove that the log is complete. But records of a
-        // later epoch after a clean stop show that Apache's server has taken over, and its
-        // directories are trusted without marks.
-        let is_taken_over = self.was_closed && last.epoch() > stored.accepted;
+        // Higher epochs than in `roo.state` mean that the file is outdated, so its marks can't
+        // prove that the log is complete. The exception is a rollback to Apache ZooKeeper: this
+        // server stopped cleanly, and records of a later epoch follow. Such a directory is trusted
+        // like any other that comes from Apache ZooKeeper.
+        let is_taken_over =
+            self.plan.origin.shutdown() == Some(Shutdown::Clean) && last.epoch() > stored.accepted;
         if (accepted > stored.accepted || current > stored.current) && !is_taken_over {
             let what = "the epochs are ahead of roo.state: another program has used the directory, \
                         or one of these files is wrong";
@@ -419,15 +416,13 @@ impl<'a> Startup<'a> {
 
     /// Writes the result of the assessment to disk, and creates the store.
     ///
-    /// `roo.state` records the recovery before any file is moved aside; otherwise a crash could
-    /// leave a shortened history that looks intact. The durable mark is only raised after
-    /// everything is synced; otherwise a power failure would look like damage.
+    /// The order of the writes follows from the invariants *Recovery first* and *Durable mark*.
     fn finish(self, scan: &mut Scan) -> Result<(Store, OpenReport), StoreError> {
         let (disk, dir, settings) = (self.disk.as_ref(), self.dir, self.settings);
-        let (last, is_own) = (scan.replayed.last, self.has_state && !self.plan.is_copy);
+        let (last, origin) = (scan.replayed.last, self.plan.origin);
         refuse_endless_repairs(&self.state.health, dir.root(), settings.now)?;
         self.prepare_files()?;
-        let original_last = self.plan.is_copy.then(|| self.original_last(scan));
+        let original_last = origin.is_copy().then(|| self.original_last(scan));
         let must_record = scan.loss.is_none() || self.damage(scan).is_some();
         let mut store = Store::new(
             self.disk,
@@ -456,18 +451,20 @@ impl<'a> Startup<'a> {
             Err(error) if error.is_full() => Ok(()),
             saved => saved.map(|()| is_saved = true),
         };
-        if last == self.stored_mark && !self.plan.is_copy && !is_damaged {
+        // If the durable mark doesn't change, saving it needn't wait for the history's sync.
+        if last == self.stored_mark && !origin.is_copy() && !is_damaged {
             disk.join(&mut sync_history, &mut save)?;
         } else {
             sync_history().and_then(|()| save())?;
         }
         let epochs = store.state.member.map(|(_, epochs)| epochs);
         if is_saved {
-            // If this file stayed, a member that loses its data would look new despite its promises.
+            // Remove `initialize` after one start. Otherwise, a member that loses its data later
+            // would pass for a new one, and vote although it has forgotten its promises.
             if epochs.is_some() {
                 dir.remove_initialize(disk)?;
             }
-        } else if is_own {
+        } else if matches!(origin, Origin::Own(_)) {
             store.file.reopen(disk);
         }
         let found = list_snapshots(disk, &dir.snapshots)?.into_iter();
@@ -502,13 +499,15 @@ impl<'a> Startup<'a> {
         for path in &self.plan.paths {
             metadata_file::finish_replacing(disk, path)?;
         }
-        // The dynamic configuration is only ignored while `roo.meta` has the old addresses.
+        // An ensemble started from a copy ignores the original's dynamic configuration only while
+        // `roo.meta` has the original's addresses, so remove the configuration before those are
+        // replaced.
         if self.plan.forgets_dynamic_config {
             small_file::remove(disk, &dir.root().join(FALLBACK_FILE))?;
             small_file::remove(disk, &dir.root().join(FALLBACK_NEXT_FILE))?;
         }
-        // If `currentEpoch` were ahead of `roo.state` after a crash, the next start would conclude that
-        // another program has used the directory, and raise the epoch again.
+        // If this start lowers the current epoch, `currentEpoch` must change before `roo.state`
+        // (invariant *Epoch files follow*).
         let (file, dir) = (EpochFile::Current, &dir.snapshots);
         if let Some((_, epochs)) = self.state.member
             && epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current))
@@ -519,7 +518,8 @@ impl<'a> Startup<'a> {
     }
 }
 
-/// Writes `roo.state`, `roo.meta` and the files that depend on them. After a restart, that's one sync.
+/// Writes `roo.state`, `roo.meta`, the epoch files and `roo.pair`. An ordinary restart waits for
+/// only one sync here.
 pub(super) fn save_metadata(
     store: &mut Store,
     disk: &dyn Disk,
@@ -545,7 +545,8 @@ pub(super) fn save_metadata(
 /// the lost epochs stay until new records are appended, so that logs that are put back can be
 /// verified.
 ///
-/// A live copy passes no `store`: with a new `roo.state`, its outdated log would look like damage after a crash.
+/// `store` is `None` if a live copy merely ends in truncated records. Saving `roo.state` makes the
+/// directory an original, so after a crash, those records would count as damage.
 fn quarantine(
     store: Option<&mut Store>,
     disk: &dyn Disk,

@@ -1,11 +1,14 @@
 //! The first step of a start: reads the metadata files, and decides what they prove. Nothing is written
 //! until [`super::open()`] has also verified the history.
+//!
+//! The *pair id* is a random number that shows that `dataDir` and `dataLogDir` belong together.
 
 use std::path::PathBuf;
 
 use roo_proto::ids::{ServerId, WallTime};
 use roo_proto::recovery::Cause;
 
+use super::origin::{Origin, Shutdown};
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
 use crate::epoch_file::{self, EpochFile};
@@ -28,7 +31,17 @@ pub struct PlanInputs {
     pub is_forced: bool,
 }
 
-/// A file's content and path, `None` if it's missing, or its damage.
+/// What a start does if data may have been lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// A member recovers from its leader, and a standalone server refuses to start.
+    Normal,
+    /// The server continues with the remaining data, because an operator has run `roo recover`.
+    Forced,
+}
+
+/// The result of reading a metadata file: its content and path, `None` if it's missing, or an error
+/// if it's damaged.
 type Found<T> = Result<Option<(T, PathBuf)>, StoreError>;
 
 fn intact<T>(found: &Found<T>) -> Option<&(T, PathBuf)> {
@@ -75,11 +88,12 @@ impl Files {
         intact(&self.state).map(|(state, _)| state)
     }
 
-    /// Whether `roo.state` should exist. A damaged `roo.meta` may have said so.
+    /// Whether `roo.meta` says that `roo.state` should exist. If `roo.meta` is damaged, assume so.
     fn had_state(&self) -> bool {
         self.meta().map_or(self.meta.is_err(), |it| it.has_state)
     }
 
+    /// Whether `version-2` is a different directory than at the last start.
     fn has_moved(&self) -> bool {
         self.meta().is_some_and(|it| it.file_id != self.dir_id)
     }
@@ -92,8 +106,9 @@ impl Files {
                 self.state_id.as_ref() != Some(&state.file_id)
                     || ids.is_some_and(|(before, now)| before != now)
             }
-            // A backup may consist of logs and snapshots alone. The only server that leaves nothing else is
-            // Apache's when it's standalone, and that has no epochs.
+            // A restored backup may consist of only logs and snapshots. So does the directory of a
+            // standalone Apache server, but that has never had a `roo.state`, and its zxids are in
+            // epoch 0.
             (Ok(None), Some(newest)) => {
                 let had_more = self.had_state() || (self.meta().is_none() && newest.epoch() > 0);
                 self.has_moved() || (had_more && !self.has_epoch_files)
@@ -102,8 +117,27 @@ impl Files {
         }
     }
 
-    /// The newer of the two copies. A copied `roo.state` may be another server's, whose generations
-    /// can't be compared with those in `roo.meta`.
+    fn origin(&self, member: Option<ServerId>) -> Origin {
+        let shutdown = self.state().map(|it| {
+            if it.is_closed {
+                Shutdown::Clean
+            } else {
+                Shutdown::Unclean
+            }
+        });
+        let is_original_dir = self.had_state() && !self.has_moved();
+        match (shutdown, self.is_copy(member)) {
+            (Some(shutdown), false) => Origin::Own(shutdown),
+            (Some(shutdown), true) if is_original_dir => Origin::ReplacedState(shutdown),
+            (Some(shutdown), true) => Origin::Copy(shutdown),
+            (None, true) => Origin::CopyWithoutState,
+            (None, false) => Origin::Unknown,
+        }
+    }
+
+    /// The cluster record from `roo.meta` or `roo.state`, whichever is newer. In a copy, `roo.meta`
+    /// is preferred: `roo.state` may come from another server, which counts its generations
+    /// separately.
     fn cluster(&self, is_copy: bool) -> Option<&ClusterRecord> {
         let in_meta = self.meta().map(|it| &it.cluster);
         let in_state = self.state().and_then(|it| it.cluster.as_ref());
@@ -119,18 +153,18 @@ impl Files {
 pub struct StartPlan {
     /// The next content of `roo.meta`. The caller may change its cluster record.
     pub meta: Meta,
-    /// Whether the history is a copy, or comes from another server.
-    pub is_copy: bool,
+    pub(super) origin: Origin,
+    pub(super) mode: Mode,
     /// Whether a RooKeeper server has used the directory, according to `roo.meta`.
     pub had_state: bool,
-    /// Whether the server may belong to an ensemble that neither file records.
+    /// Whether the server may belong to an ensemble, although neither `roo.meta` nor `roo.state`
+    /// records one.
     pub has_lost_membership: bool,
-    /// See [`PlanInputs::is_forced`].
-    pub is_forced: bool,
     /// The caller sets this to remove the dynamic configuration in `dataDir`.
     pub forgets_dynamic_config: bool,
-    /// Why a member's log directory isn't the one that it last used. This ends the start, unless the caller
-    /// calls [`Self::give_up_logs`].
+    /// Set if a member's log directory isn't the one that it last used, for example after a disk
+    /// was replaced. The start fails with this error, unless the caller calls
+    /// [`Self::give_up_logs`].
     pub lost_logs: Option<StoreError>,
     /// Whether [`Self::give_up_logs`] has cleared [`Self::lost_logs`].
     pub(super) gives_up_logs: bool,
@@ -138,8 +172,6 @@ pub struct StartPlan {
     pub(super) epoch_token: u64,
     /// The content of `roo.state`, if it's intact.
     pub(super) state: Option<StoredState>,
-    /// Whether a copy of `roo.state` is in the original directory, where the logs may be newer.
-    pub(super) is_state_replaced: bool,
     /// Where the logs are now.
     pub(super) logs: LogLocation,
     /// The metadata files that were read.
@@ -160,13 +192,15 @@ impl StartPlan {
     }
 
     fn decide(files: &Files, dir: &DataDir, inputs: PlanInputs) -> Result<Self, StoreError> {
-        let is_copy = files.is_copy(inputs.member);
+        let origin = files.origin(inputs.member);
+        let is_copy = origin.is_copy();
         let meta = next_meta(files, is_copy, inputs);
         let has_lost_both = files.cluster(is_copy).is_none()
             && (files.meta.is_err()
                 || files.state.is_err()
                 || (files.was_used && files.has_epoch_files));
-        // Apache's leaders name the ensemble only after they have sent the data.
+        // A server can also have a part of an ensemble's data without knowing its members, because
+        // an Apache leader sends the data first.
         let has_lost_earlier = meta.cluster.ensembles.active.is_none()
             && files.state().is_some_and(|it| {
                 it.has_incomplete_history(files.layout.newest.unwrap_or_default())
@@ -177,38 +211,39 @@ impl StartPlan {
         ];
         let mut plan = Self {
             meta,
-            is_copy,
+            origin,
+            mode: if inputs.is_forced {
+                Mode::Forced
+            } else {
+                Mode::Normal
+            },
             had_state: files.had_state(),
             has_lost_membership: has_lost_both || has_lost_earlier,
-            is_forced: inputs.is_forced,
             forgets_dynamic_config: false,
             lost_logs: None,
             gives_up_logs: false,
             epoch_token: inputs.random[0],
             state: files.state().cloned(),
-            is_state_replaced: is_copy
-                && files.state().is_some()
-                && files.had_state()
-                && !files.has_moved(),
             logs: files.layout.location.clone(),
             paths: paths.into_iter().flatten().cloned().collect(),
             recovery_reasons: Vec::new(),
             repaired: Vec::new(),
         };
         plan.note_damage(files, dir);
-        // A damaged file can't show which directories belong together. Refusing to start would keep a
-        // member from repairing itself.
+        // Check that `dataDir` and `dataLogDir` belong together. That's impossible if `roo.meta` is
+        // damaged; the start continues then, so that a member can repair itself.
         if files.meta.is_ok()
             && let Err(error) = files
                 .layout
-                .check(files.meta(), plan.is_live_copy() && files.has_moved())
+                .check(files.meta(), origin.is_live_copy() && files.has_moved())
         {
             if let Some(before) = files.meta()
                 && files.layout.is_best_available(before)
                 && inputs.member.is_some()
                 && !inputs.is_forced
             {
-                // The loss must remain visible until `roo.state` says that the server is recovering.
+                // Keep the old location in `roo.meta` for now. If the server crashes before
+                // `roo.state` records the recovery, the next start detects the loss again.
                 plan.meta.logs.clone_from(&before.logs);
                 plan.lost_logs = Some(error);
             } else {
@@ -218,10 +253,12 @@ impl StartPlan {
         Ok(plan)
     }
 
-    /// Lets a member recover from [`Self::lost_logs`] like from any damage.
+    /// Treats [`Self::lost_logs`] as damage, so that the member starts and recovers from its
+    /// leader.
     ///
-    /// Call this only if a quorum without this server is intact. That quorum has every committed write, and
-    /// nothing else can prove that: the marks in `roo.state` may lag behind the lost logs by any amount.
+    /// Call this only if the other servers form an intact quorum, which has every committed write.
+    /// This server can't tell how much it has lost, because the marks in `roo.state` are only lower
+    /// bounds.
     pub fn give_up_logs(&mut self) {
         if let Some(error) = self.lost_logs.take() {
             self.recovery_reasons.push((Cause::Damage, error));
@@ -230,11 +267,12 @@ impl StartPlan {
     }
 
     fn note_damage(&mut self, files: &Files, dir: &DataDir) {
+        let is_copy = self.origin.is_copy();
         let missing = |path: PathBuf, what| StoreError::layout(&path, what, REPAIR);
         let state_damage = match &files.state {
             Err(error) => Some(error.clone()),
             // An operator may have emptied the directory on purpose, which isn't damage.
-            Ok(None) if self.had_state && !self.is_copy && files.layout.newest.is_some() => {
+            Ok(None) if self.had_state && !is_copy && files.layout.newest.is_some() => {
                 Some(missing(
                     dir.snapshots.join(state_file::NAME),
                     "the file is missing, so the logs can't be verified",
@@ -246,8 +284,9 @@ impl StartPlan {
             .extend(state_damage.map(|error| (Cause::Damage, error)));
         let meta_damage = match &files.meta {
             Err(error) => Some(error.clone()),
-            // The first start writes both files at the same time, and may have been interrupted.
-            Ok(None) if !self.is_copy && files.was_used && files.state().is_some() => {
+            // A missing `roo.meta` is only damage if a start has been completed here. An
+            // interrupted first start may have written just `roo.state`.
+            Ok(None) if !is_copy && files.was_used && files.state().is_some() => {
                 Some(missing(dir.root().join(meta::NAME), "the file is missing"))
             }
             Ok(_) => None,
@@ -256,7 +295,7 @@ impl StartPlan {
             .into_iter()
             .chain(files.layout.pair_id.clone().err())
         {
-            if files.cluster(self.is_copy).is_some() {
+            if files.cluster(is_copy).is_some() {
                 self.repaired.push(error.problem());
             } else {
                 self.recovery_reasons.push((Cause::Damage, error));
@@ -264,22 +303,24 @@ impl StartPlan {
         }
     }
 
-    /// Ends the start with `error`. A forced start goes on, and lists it among its recovery reasons.
+    /// Returns `error`, so that the start fails. A forced start records it as a recovery reason
+    /// instead, and continues.
     ///
     /// # Errors
     /// Unless the start is forced.
     pub fn refuse_unless_forced(&mut self, error: StoreError) -> Result<(), StoreError> {
-        if !self.is_forced {
+        if self.mode == Mode::Normal {
             return Err(error);
         }
         self.recovery_reasons.push((Cause::Outdated, error));
         Ok(())
     }
 
-    /// Makes a forced start only override refusals, including that of a failing disk: a member that
-    /// can't prove its files is still recovering afterwards.
+    /// Turns the rest of a forced start into a normal one, so that a member that may have lost data
+    /// stays recovering. Errors that were already overridden remain so. Older findings of damage
+    /// are dropped, so that the start isn't refused for too many repairs.
     pub fn keep_recovering(&mut self) {
-        if std::mem::take(&mut self.is_forced)
+        if std::mem::replace(&mut self.mode, Mode::Normal) == Mode::Forced
             && let Some(state) = &mut self.state
         {
             let findings = &mut state.health.findings;
@@ -287,19 +328,15 @@ impl StartPlan {
         }
     }
 
-    /// Whether the files may have been copied one by one while a server was writing them.
-    pub(super) fn is_live_copy(&self) -> bool {
-        self.is_copy && !self.state.as_ref().is_some_and(|it| it.is_closed)
-    }
-
     /// Whether the directory is a copy with which no server has joined an ensemble yet.
     #[must_use]
     pub fn is_unused_copy(&self) -> bool {
         let recovering = self.state.as_ref().and_then(|it| it.health.recovering);
-        self.is_copy || recovering.is_some_and(|it| it.cause == Cause::Copy)
+        self.origin.is_copy() || recovering.is_some_and(|it| it.cause == Cause::Copy)
     }
 }
 
+/// The content that this start will write to `roo.meta`.
 fn next_meta(files: &Files, is_copy: bool, inputs: PlanInputs) -> Meta {
     let (layout, dir_id) = (&files.layout, || files.dir_id.clone());
     let new = || Meta::new(inputs.random, inputs.now, dir_id(), layout.newest);
@@ -310,13 +347,15 @@ fn next_meta(files: &Files, is_copy: bool, inputs: PlanInputs) -> Meta {
     }
     meta.cluster.generation = meta.cluster.generation.saturating_add(1);
     meta.cluster.was_member |= inputs.member.is_some();
-    // The original of a standalone server may still be running. A server only writes and deletes the
-    // objects of its own cluster id, so a new one keeps the two apart in the backup.
+    // A copy of a standalone server gets a new cluster id, because the original may still be using
+    // the same backup location. Each server only writes and deletes the backup objects of its own
+    // id.
     if is_copy && !meta.cluster.was_member && meta.cluster.backup.is_some() {
         meta.cluster.id.id = inputs.random[0];
     }
-    // A crash may leave `roo.meta` without `roo.state`. Apache's data must not look damaged then, and any
-    // other data must not look like Apache's.
+    // `has_state` determines how the next start treats a missing `roo.state`, if this one crashes
+    // after writing only `roo.meta`. Leave it unset for Apache ZooKeeper's data, which would look
+    // damaged. Set it for all other data, which would be trusted like Apache's.
     let is_apaches = matches!(files.state, Ok(None)) && !is_copy && layout.newest.is_some();
     meta.has_state = files.had_state() || !is_apaches;
     if layout.location == LogLocation::InDataDir {

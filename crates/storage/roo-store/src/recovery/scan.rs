@@ -39,9 +39,10 @@ pub(super) struct Loss {
     pub(super) error: StoreError,
     /// The history is known to have reached this zxid.
     pub(super) reached: Zxid,
-    /// The log in which the valid records end, if something else follows them.
+    /// The log in which the valid records are followed by damaged or unfinished ones, if any.
     pub(super) log: Option<PathBuf>,
-    /// Whether the next record is one that a leader has truncated.
+    /// Whether the replay stopped at a record that a leader had removed from the history, which
+    /// means that the log is a copy from before that truncation.
     pub(super) is_truncated: bool,
 }
 
@@ -102,6 +103,7 @@ pub(super) fn scan(
             settings.max_payload,
         )?;
         let ignores_mark = injected_bugs::has(Bug::RefusedReordering);
+        // In a live copy, the newest log may have an unfinished write at any position.
         let synced = expected
             .is_live_copy
             .then_some(Zxid::ZERO)
@@ -217,7 +219,9 @@ impl Scan {
         }
     }
 
-    /// Reads records until they end. Returns the damage that has ended them, if any.
+    /// Replays records up to the end of the log or the first damage, and returns that damage.
+    /// Records after `apply_upto` are queued in `unapplied`; when the queue exceeds
+    /// `max_unapplied_bytes`, its oldest records are applied anyway.
     fn replay(
         &mut self,
         reader: &mut LogReader,

@@ -76,7 +76,7 @@ fn replay(disk: &SimDisk, dir: &Path, base: i64) -> Result<ReplayReport, StoreEr
     })
 }
 
-/// Recovers and settles, and returns the last zxid.
+/// Recovers the history, makes it durable, and returns the last zxid.
 fn recovered(disk: &SimDisk) -> Result<i64, StoreError> {
     let root = PathBuf::from("/d");
     let dir = DataDir::open(disk, &root, &root, true)?;
@@ -170,7 +170,7 @@ fn a_crash_at_any_step_even_of_the_recovery_loses_nothing_that_was_acknowledged(
                 found >= acknowledged,
                 "step {step}, {crash:?}: {found} < {acknowledged}"
             );
-            // Locking, creating directories and reading don't count as steps; only settling does.
+            // Only the operations of `make_durable` count as steps that can fail.
             for settling in 0.. {
                 let second = disk.after_crash(crash);
                 second.fail_from(settling, io::ErrorKind::Other);

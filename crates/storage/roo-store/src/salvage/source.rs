@@ -1,4 +1,5 @@
-//! The queries of a salvage, and their answers. Numbers are big-endian.
+//! The queries with which servers fetch intact records from each other to rebuild a damaged log (a
+//! *salvage*), and their answers. Numbers are big-endian.
 //!
 //! ```text
 //! query  := PREFIX | 0                         answer := PREFIX | status
@@ -6,6 +7,9 @@
 //! ```
 //!
 //! An answer leaves out the first `skip` bytes of the records, and may end within one.
+//!
+//! A *position* is a server's current epoch and last zxid. A *run* is a sequence of intact records
+//! with consecutive zxids.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -37,7 +41,7 @@ pub(super) type Progress = BTreeMap<ServerId, i64>;
 pub(super) struct Status {
     /// The position with which it could lead now.
     pub(super) position: Position,
-    /// The position that it has lost.
+    /// The highest position that it had reached before the damage.
     pub(super) wanted: Position,
     /// The position that it would have with its rebuilt log.
     pub(super) rebuilt: Position,
@@ -45,7 +49,7 @@ pub(super) struct Status {
     pub(super) tokens: BTreeMap<u32, u64>,
     /// Grows whenever it gets further in its logs.
     pub(super) progress: i64,
-    /// It has used everything that these servers offered at this progress.
+    /// The progress of each server when this one last ran out of records to fetch.
     pub(super) exhausted_at: Progress,
 }
 

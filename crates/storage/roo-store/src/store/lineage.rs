@@ -1,5 +1,9 @@
-//! Keeps the lineage in `roo.state` in step with the history. After a crash, it may lack an epoch,
-//! but it must never have the token of another timeline for a record.
+//! Keeps the lineage in `roo.state` in step with the history ([invariant](crate::invariants)
+//! *Matching lineage*).
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. A new *timeline* begins when an ensemble continues from a history
+//! that may lack acknowledged writes, as after a restore.
 
 use roo_proto::ids::Zxid;
 use roo_proto::lineage::Lineage;

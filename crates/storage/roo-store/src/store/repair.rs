@@ -34,7 +34,8 @@ impl Store {
         })
     }
 
-    /// What a salvage begins with; `None` for a standalone server.
+    /// What this member knows about its history, for rebuilding a damaged log from the records of
+    /// all servers; `None` for a standalone server.
     #[must_use]
     pub fn known_history(&self) -> Option<KnownHistory> {
         let ((me, epochs), recovering) = (self.state.member?, self.health().recovering);

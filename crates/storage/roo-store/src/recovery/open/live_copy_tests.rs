@@ -1,4 +1,5 @@
-//! Any copy of a running server starts: in any order, at any pace, and beside its original.
+//! Tests that a server starts from a copy of a running server's files, in whatever order and at
+//! whatever speed they were copied, and while the original still exists.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -56,7 +56,8 @@ fn assert_recovers(disk: &SimDisk, mut server: Server) {
     assert_eq!((server.cause(), server.history), (None, whole_history()));
 }
 
-/// Damage that leaves the history up to `left`: a member recovers, a standalone server refuses.
+/// Applies `damage`, which must leave the history intact up to `left`. Checks that a member
+/// recovers, and that a standalone server refuses to start.
 fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
     let disk = disk_of(MEMBER);
     damage(&disk);
@@ -98,7 +99,7 @@ fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
 
 #[test]
 fn a_missing_log_is_noticed_wherever_it_was() {
-    // The first one ends an epoch, so the counters show no gap.
+    // The first of these logs ends an epoch, so the zxids alone don't reveal that it's missing.
     assert_loses(Zxid::new(1, 8), |disk| remove(disk, "log.100000006"));
     assert_loses(Zxid::new(1, 10), |disk| remove(disk, "log.200000001"));
     assert_loses(Zxid::new(2, 5), |disk| remove(disk, "log.200000006"));
@@ -132,7 +133,7 @@ fn a_newest_log_that_is_cut_or_emptied_is_noticed() {
 
 #[test]
 fn a_flipped_bit_in_the_last_record_is_not_taken_for_a_torn_write() {
-    // In its checksum, each byte of its length, its payload and its end mark.
+    // Damage the record's checksum, each byte of its length, its payload and its end mark.
     for at in [7, 8, 9, 10, 11, 50, RECORD - 1] {
         assert_loses(Zxid::new(2, 9), |disk| {
             edit(disk, "log.200000006", |bytes| {
@@ -571,7 +572,7 @@ fn an_empty_member_is_recovering_unless_it_is_marked_as_new() {
     for _ in 0..2 {
         assert_eq!(Server::on(&disk, MEMBER).cause(), Some(Cause::Empty));
     }
-    // A part of a leader's history doesn't count.
+    // A member with only a part of its first leader's history still counts as empty.
     let partial = disk.after_kill();
     let mut server = Server::on(&partial, MEMBER);
     server.store.persist_epoch(EpochFile::Accepted, 2).unwrap();
@@ -581,7 +582,7 @@ fn an_empty_member_is_recovering_unless_it_is_marked_as_new() {
     for _ in 0..2 {
         assert_eq!(Server::on(&disk, MEMBER).cause(), None);
     }
-    // The mark is used up: the server may have made promises since.
+    // `initialize` is valid for only one start, because the server may have made promises since.
     for (file, _) in disk.files() {
         if file.starts_with(path("")) {
             small_file::remove(&disk, &file).unwrap();

@@ -511,12 +511,12 @@ fn a_copy_is_noticed_with_or_without_the_metadata_files() {
     for logs in ["/d", "/l"] {
         let disk = with_newest_log(logs);
         put(&disk, "/d/version-2/snapshot.100000000");
-        assert!(!plan(&disk, logs).is_copy);
+        assert!(!plan(&disk, logs).origin.is_copy());
         disk.move_to("backup");
-        assert!(plan(&disk, logs).is_copy);
+        assert!(plan(&disk, logs).origin.is_copy());
         for file in ["/d/version-2/roo.state", "/d/roo.meta"] {
             remove(&disk, file);
-            assert!(plan(&disk, logs).is_copy);
+            assert!(plan(&disk, logs).origin.is_copy());
         }
     }
 }
