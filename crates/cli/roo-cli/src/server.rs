@@ -146,8 +146,9 @@ impl ConfigArguments {
         self.container || !self.what.is_empty() || self.host_dir().is_some()
     }
 
-    /// Whether the arguments name no other server than the one of `roo init`. Advice calls that one's file
-    /// `zoo.cfg`, wherever it is.
+    /// Whether the arguments select no server other than that of `roo init`. A `zoo.cfg` that
+    /// doesn't exist also means that server, because our messages use this name for its
+    /// configuration, wherever the file is.
     fn names_no_other(&self) -> bool {
         match self.what.as_slice() {
             [] => {

@@ -1,4 +1,6 @@
 //! Reads and changes the registry of an ensemble of `roo init`, as an operator.
+//!
+//! The registry lists the CAs, hosts and client certificates that the ensemble trusts.
 
 use std::time::{Duration, Instant};
 

@@ -47,7 +47,7 @@ impl fmt::Debug for Background {
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     pub(crate) sender: oneshot::Sender<Outcome>,
-    /// With the chroot of the client that sets it.
+    /// The receiver of the watch's events, and the chroot of the client that sets the watch.
     pub(crate) watcher: Option<Box<(WatcherId, Watcher, Arc<str>)>>,
 }
 
@@ -104,7 +104,7 @@ impl fmt::Debug for BackgroundTasks {
 pub struct Hub {
     commands: mpsc::UnboundedReceiver<Command>,
     pending: HashMap<CallId, PendingCall, FixedState>,
-    /// Each with its chroot.
+    /// The receivers of watch events, each with the chroot of its client.
     watchers: HashMap<WatcherId, (Watcher, Arc<str>), FixedState>,
     /// Events to return before the next command is read.
     ready: VecDeque<Event>,

@@ -27,8 +27,8 @@ pub struct Event {
     /// Some or all of the nodes concerned.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// Whether the event is routine or part of a storm, so that only a search for its path or session
-    /// finds it.
+    /// Whether the event is routine or part of a burst of similar events, so that only a search for
+    /// its path or session finds it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_detail: bool,
 }
@@ -63,7 +63,8 @@ impl Level {
     }
 }
 
-/// What an event is about. Each kind has its own limits, so that a storm of one doesn't hide the others.
+/// What an event is about. Each kind has its own limits, so that a burst of one kind doesn't hide
+/// the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {

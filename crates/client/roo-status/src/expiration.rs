@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 /// How long before an expiration the warnings normally begin.
 pub const NOTICE_MS: u64 = 30 * DAY_MS;
 
-/// The notice for something that is valid for `lifetime_ms`. With the normal one, short-lived
-/// certificates and daily revocation lists would always cause a warning.
+/// How long before its expiration to warn of something that is valid for `lifetime_ms`. With the
+/// normal 30 days, short-lived certificates and daily revocation lists would always cause a
+/// warning.
 #[must_use]
 pub const fn notice_ms(lifetime_ms: u64) -> u64 {
     if lifetime_ms > 2 * NOTICE_MS {
@@ -40,7 +41,8 @@ impl Expiration {
         self.left_ms < self.notice_ms
     }
 
-    /// Whether less than 14 of the 30 days are left, or the same share of a shorter notice.
+    /// Whether less than 14 days are left, or proportionally less if the warnings begin later than
+    /// the normal 30 days before the expiration.
     #[must_use]
     pub const fn is_urgent(&self) -> bool {
         self.left_ms < self.notice_ms / 30 * 14

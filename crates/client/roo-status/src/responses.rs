@@ -187,7 +187,7 @@ pub struct Diagnosis {
 /// Unfinished work on the credentials of an ensemble of `roo init`. All servers report the same.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TrustAdvice {
-    /// Otherwise, it's only a note.
+    /// Whether this is a warning rather than a note.
     pub is_warning: bool,
     pub problem: String,
     pub remedy: String,
@@ -235,7 +235,8 @@ pub struct Undo {
     pub first_paths: Vec<String>,
     /// The number of nodes that exist again, and stay as they are.
     pub existing: usize,
-    /// The number of those whose versions or sequence counters are raised to their old values.
+    /// The number of existing nodes whose versions or sequence counters are raised to their old
+    /// values.
     pub raised: usize,
     /// The first sequential nodes that stay missing, because a node with other data has taken their name.
     pub displaced_paths: Vec<String>,

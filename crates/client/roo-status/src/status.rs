@@ -233,7 +233,8 @@ pub struct EnsembleStatus {
     pub rival_leaders: Vec<i64>,
 }
 
-/// The start of a timeline; see [`roo_proto::lineage::Branch`].
+/// The start of a timeline, which is a new branch of the history, as after a restore; see
+/// [`roo_proto::lineage::Branch`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Timeline {

@@ -112,8 +112,8 @@ impl Lineage {
         });
     }
 
-    /// Compares a history with this lineage, which ends at `last` and is known to be committed up
-    /// to `commit_mark`, with a leader's.
+    /// Compares a server's history with its leader's. `self` is the server's lineage; its history
+    /// ends at `last`, and is known to be committed up to `commit_mark`.
     #[must_use]
     pub fn compare(&self, last: Zxid, commit_mark: Zxid, leader: &Self) -> Ancestry {
         let (last, commit_mark) = (self.last_record(last), self.last_record(commit_mark));
@@ -145,7 +145,8 @@ impl Lineage {
         };
         let is_after_fork =
             |it: &&EpochStart| it.predecessor >= common && it.predecessor.epoch() <= last.epoch();
-        // The leader's quorums needn't overlap with that of a timeline which it doesn't know.
+        // If this server is on a timeline that the leader doesn't know, their quorums needn't
+        // overlap, so the leader may lack acknowledged writes.
         let is_own_timeline = |it: &EpochStart| {
             it.epoch <= last.epoch()
                 && it.branch.is_some_and(|why| why != Branch::FirstStart)

@@ -1,5 +1,9 @@
 //! The types that describe a *recovering* server: one whose files may have lost data that it had
 //! acknowledged. `roo-zab` and `roo-store` both use them. See docs/internals/protocol.md.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. A new *timeline* begins when an ensemble continues from a history
+//! that may lack acknowledged writes, as after a restore.
 
 use alloc::collections::BTreeMap;
 use core::fmt;
@@ -173,8 +177,9 @@ pub struct ClusterId {
     /// cluster from all others even before it's final, unlike an id that was assigned to existing
     /// data.
     pub is_original: bool,
-    /// In a clone, which has its original's id: the [fingerprint](crate::ensemble::fingerprint) of the
-    /// original's backup location, or 0 if it had none. No server that adopts this id may write there.
+    /// Set in a clone, an ensemble started from a copy of another's files: the
+    /// [fingerprint](crate::ensemble::fingerprint) of the original's backup location, or 0 if it
+    /// had none. Both have the same id, so the clone must not save backups there.
     pub original_backup: Option<u64>,
 }
 

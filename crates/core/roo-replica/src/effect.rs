@@ -1,6 +1,8 @@
 //! Effects: the output of a replica. The caller (the server or the simulator) can execute each one
 //! immediately, because an effect that depends on a write is emitted only after the event that
 //! reports the write as durable.
+//!
+//! The *read index* is the zxid that a linearizable read must see.
 
 use alloc::vec::Vec;
 
@@ -59,8 +61,8 @@ pub enum ClientEffect {
         /// The reply to the handshake.
         response: ConnectResponse,
     },
-    /// The earlier connections of this one's session got no watch events after `zxid`, so later ones can be
-    /// replayed. This precedes the answer to the handshake.
+    /// The session's earlier connections got no watch events after `zxid`, so later events can be
+    /// replayed on `conn` without duplicates. This precedes the answer to the handshake.
     ReplayAfter { conn: ConnId, zxid: Zxid },
     /// Close a connection without an answer.
     Close {

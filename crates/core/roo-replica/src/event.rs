@@ -131,7 +131,8 @@ pub struct ReadIndexRequest {
 /// How many bytes the disk has room for between two snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Beyond this, a large tree no longer delays a snapshot that `snapCount` asks for.
+    /// Once the log has grown by this much, a snapshot that `snapCount` asks for is no longer
+    /// postponed because the tree is large.
     pub soft_bytes: u64,
     /// Beyond this, a snapshot is due whatever the settings say. It's at least `soft_bytes`.
     pub hard_bytes: u64,

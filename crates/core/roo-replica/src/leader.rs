@@ -1,5 +1,7 @@
 //! The replica's leader role: handles learners' forwarded writes, syncs and read-index requests,
 //! and grants leases (see [`crate::lease`]). Replication itself is in `roo_zab`.
+//!
+//! The *read index* is the zxid that a linearizable read must see.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -159,7 +161,8 @@ impl Leader {
             ToLeader::Touched { sessions } => {
                 for (session, _) in sessions {
                     server.sessions.touch(server.now, session);
-                    // The first notice may have been lost with an earlier link.
+                    // Tell the learner again that the session has ended: the first message may have
+                    // been lost with an earlier link.
                     if server.sessions.has_ended(session)
                         && server
                             .zab

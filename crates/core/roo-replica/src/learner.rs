@@ -1,5 +1,8 @@
 //! The replica's learner role (follower or observer): forwards writes, syncs and session handshakes
 //! to the leader, and handles its answers.
+//!
+//! A *lease* is the time for which a server may keep serving its clients without hearing from a
+//! leader. The *read index* is the zxid that a linearizable read must see.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -174,8 +177,9 @@ impl Learner {
                 self.touch_handshake(new);
             }
         }
-        // These may hold locks, and may have died. So they only count for half of their timeout, which
-        // covers an answer within the whole timeout.
+        // A session that is being resumed may hold locks, and its client may have died. Report it
+        // as active only during the first half of its timeout. That keeps it alive if the leader
+        // answers within the whole timeout.
         let reported_at = self.lease_requested_at.unwrap_or(server.now);
         let resumed = self
             .revalidating
@@ -185,7 +189,8 @@ impl Learner {
             .extend(resumed.map(|it| (it.session, it.timeout_ms)));
     }
 
-    /// Closes the connections of the sessions that have ended, unless their transactions have done so.
+    /// Closes the connections of the sessions that the leader has reported as ended, without
+    /// waiting for the transactions that end them.
     fn close_ended(&mut self, server: &mut Server) {
         for session in core::mem::take(&mut self.ended) {
             // A client that has closed its session still gets its replies.
@@ -211,8 +216,8 @@ impl Learner {
         }
     }
 
-    /// Counts a client as active during its handshake, and at its end. It can't send anything until
-    /// then, and the leader's answer may be behind a long backlog.
+    /// Reports a client as active while it waits for its handshake, and when that completes. It
+    /// can't ping yet, so its session could expire if the leader's answer is delayed.
     pub(crate) fn touch_handshake(&mut self, handshake: Handshake) {
         if self.lease_requested_at.is_some() {
             self.touched.insert(handshake.session, handshake.timeout_ms);

@@ -1,5 +1,9 @@
 //! The messages on the link between a learner and its leader: Zab's packets and those of the
-//! replicas. They arrive in order, except that [heartbeats](PeerMessage::is_heartbeat) have their own.
+//! replicas. They arrive in order, except that [heartbeats](PeerMessage::is_heartbeat) use a
+//! separate connection and may overtake the others.
+//!
+//! A *lease* is the time for which a server may keep serving its clients without hearing from a
+//! leader.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -126,7 +130,8 @@ pub enum ToLearner {
     },
     /// The answer to `Renew`. The leader was still the leader after the request arrived.
     Renewed { at: Time },
-    /// A session has ended, and later renewals don't cover it. Its transaction may be far behind.
+    /// A session has ended, and later lease renewals don't cover it. The transaction that ends it
+    /// may reach the learner much later.
     SessionEnded { session: SessionId },
     /// The answer to `ReadIndex`. The leader was still the leader after the request arrived.
     ReadIndexed {

@@ -51,7 +51,8 @@ pub struct Replica {
     pub(crate) snapshots: VecDeque<(LinkId, Zxid)>,
     /// A reusable buffer for the changes of the transaction that is being applied.
     pub(crate) changes: Vec<Change>,
-    /// The end of a large session, while it is being applied.
+    /// The transaction that ends a session with very many ephemeral nodes, while it's being applied
+    /// in several steps.
     ending: Option<Box<commit::EndingSession>>,
     /// The last epoch in which this server was a leader or a learner.
     epoch: u32,
@@ -222,8 +223,9 @@ impl Replica {
         &self.server.sessions
     }
 
-    /// The bytes of the tree's memory that clients' connections may use: half of what is free, and what
-    /// the nodes have paid in advance for lists of their names.
+    /// How many bytes of the tree's memory limit clients' connections may use: half of the unused
+    /// part, plus the size of all lists of children. The tree counts that size as used without
+    /// allocating it, so that a full server can still answer getChildren.
     #[must_use]
     pub fn memory_for_clients(&self, state: &State) -> u64 {
         let (tree, limit) = (&state.tree, self.server.config.prepare.max_tree_bytes);

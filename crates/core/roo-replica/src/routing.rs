@@ -1,4 +1,6 @@
 //! Decides whether an I/O thread serves a request itself or passes it to the replica.
+//!
+//! The *read index* is the zxid that a linearizable read must see.
 
 use roo_proto::op_code;
 

@@ -1,5 +1,7 @@
 //! The part of a replica's state that exists in every role: sessions, the queue of pending
 //! requests, the lease, Zab, and the effects produced so far.
+//!
+//! The *read index* is the zxid that a linearizable read must see.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -245,7 +247,8 @@ impl Server {
 
     /// Sends records to the log. Returns whether a snapshot is due.
     pub(crate) fn append(&mut self, batch: Batch) -> bool {
-        // An interval without a snapshot begins no log, so that the newest few logs reach back to one.
+        // Roll the log only when a snapshot is due. Otherwise a cleanup script that keeps the
+        // newest few logs could delete records that no snapshot contains.
         let is_due = self.snapshotting.on_append(batch.count(), batch.bytes())
             && self.snapshotting.is_worthwhile();
         self.effects.push(Effect::Append(batch));

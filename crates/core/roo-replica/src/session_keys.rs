@@ -42,7 +42,8 @@ pub struct SessionKeys {
     secrets: Vec<[u8; 32]>,
     /// The kind of new sessions.
     kind: u64,
-    /// Whether every session gets Apache's password when it's resumed, to prepare a rollback.
+    /// Whether a resumed session gets the password that Apache ZooKeeper would compute, so that it
+    /// survives a rollback to Apache ZooKeeper.
     reverts: bool,
 }
 

@@ -4,6 +4,9 @@
 //! Sessions expire in buckets of one tick. So a session lives up to one tick longer than its
 //! timeout, but never shorter. When a client sends something, only its session's own expiry time
 //! changes. The session moves to its new bucket when the old one is due.
+//!
+//! A *lease* is the time for which a server may keep serving its clients without hearing from a
+//! leader.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -250,8 +253,8 @@ impl Sessions {
         }
     }
 
-    /// Records where the events of a session have ended, if `owner` has its latest connection. Returns
-    /// whether it has.
+    /// Records the zxid after which a session got no watch events, unless the session has moved
+    /// away from `owner`. Returns whether it was recorded.
     pub(crate) fn set_notified_upto(
         &mut self,
         session: SessionId,

@@ -23,7 +23,8 @@ pub(crate) struct SnapshotSchedule {
     count_due: u64,
     /// The interval ends when `bytes` exceeds this random threshold.
     bytes_due: u64,
-    /// The size of a snapshot; 0 unless the interval scales with the size of the tree.
+    /// The estimated size of a snapshot. It stays 0 if the operator has set `snapCount`, because
+    /// only the default interval grows with the tree.
     snapshot_bytes: u64,
     /// The bytes in finished intervals since the last complete snapshot began.
     logged: u64,
@@ -88,7 +89,9 @@ impl SnapshotSchedule {
     fn start_interval(&mut self) {
         self.count = 0;
         self.bytes = 0;
-        // An operator's `snapCount` varies as in Apache ZooKeeper. The default varies less, to save snapshots.
+        // With a configured `snapCount` (`snapshot_bytes` is 0), the threshold is at least half of
+        // the limit, as in Apache ZooKeeper. With the default, it's at least seven eighths, which
+        // means fewer snapshots.
         let (shortest, spread) = match self.snapshot_bytes {
             0 => (self.count_limit / 2, self.count_limit / 2),
             _ => (
@@ -150,8 +153,9 @@ impl SnapshotSchedule {
         self.snapshot_bytes = bytes;
     }
 
-    /// Whether the log has grown as large as a snapshot, so that snapshots at most double the bytes
-    /// that go to the disk, or as large as the disk can afford.
+    /// Whether the end of an interval should trigger a snapshot. Waiting until the log is as large
+    /// as a snapshot means that snapshots at most double the bytes written. The wait ends earlier
+    /// if disk space is short, or at half of `bytes_limit`.
     // Compat: C-349 Apache ZooKeeper's interval doesn't depend on the size of the tree.
     pub(crate) fn is_worthwhile(&self) -> bool {
         self.logged >= self.with_jitter(self.snapshot_bytes.min(self.log_limits.soft_bytes))

@@ -40,8 +40,8 @@ pub(crate) struct AppliedChange<'a> {
     pub(crate) parent: Option<NodeId>,
     /// The node's previous ACL; only set for a deletion or an ACL change.
     pub(crate) old_acl: Option<AclId>,
-    /// Whether this deletes a node whose last ACL decides who may see changes that don't have that ACL
-    /// themselves: the node has had children, or another ACL.
+    /// Whether this deletes a node that has had children, or another ACL. Its last ACL then also
+    /// decides who may see the earlier changes of the node and its children.
     pub(crate) guards_others: bool,
 }
 
@@ -210,7 +210,7 @@ impl ChangeBuffer {
             acls.acquire_copy(&tree.acls, acl.unwrap_or(AclId::OPEN))
         };
         let (acl, other_acl) = (acl_of(change.node), acl_of(change.parent));
-        // The deletion of a node that everybody could read hides nothing.
+        // A deleted node's ACL needn't be remembered if everybody could read the node.
         let ends_acl = kind == ChangeKind::AclChanged
             || (change.guards_others && acls.world_perms(acl) & PERM_READ == 0);
         let offset = |len| u32::try_from(len).unwrap_or(u32::MAX);

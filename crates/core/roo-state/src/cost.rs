@@ -42,13 +42,15 @@ pub(crate) const fn of_acl_entries(count: usize, string_bytes: usize) -> u64 {
     ACL_BYTES + (count * ACL_ENTRY_BYTES + 2 * string_bytes) as u64
 }
 
-/// How much memory of deleted and overwritten nodes doesn't count towards the tree's `limit`. It must fit
-/// beside the program into what `memoryLimitBytes` leaves of a container.
+/// How much memory deleted and overwritten nodes may hold without counting towards the tree's
+/// `limit`. It's small because it must fit, with the program itself, between `memoryLimitBytes` and
+/// the memory limit of the server's container.
 pub(crate) const fn spare_allowance(limit: u64) -> u64 {
     limit / 64
 }
 
-/// How far locks and elections may exceed the tree's `limit`.
+/// By how many bytes small writes may exceed the tree's `limit`, so that applications' locks and
+/// leader elections still work when the tree is full.
 pub(crate) const fn coordination_reserve(limit: u64) -> u64 {
     limit / 64
 }

@@ -51,7 +51,8 @@ impl IdIndex {
     }
 }
 
-/// Checks any number of ACLs for one request. It builds an index when that begins to pay.
+/// Checks any number of ACLs for one request. It only builds an index after several checks, because
+/// a few are faster without one.
 #[derive(Debug)]
 pub struct AclChecker<'a> {
     state: &'a State,

@@ -68,7 +68,8 @@ pub(crate) enum AppliedNode {
     Unknown,
 }
 
-/// What preparing a change of a node's data has found out, so that applying it needn't again.
+/// The results of preparing a change of a node's data, kept so that applying the change needn't
+/// compute them again.
 #[derive(Clone, Copy, Debug)]
 pub struct PreparedNode {
     pub(crate) id: NodeId,
@@ -449,7 +450,8 @@ impl Overlay {
                 .digest
                 .wrapping_sub(before.digest_contribution())
                 .wrapping_add(digest);
-            // Consecutive requests often change the same parent, and only the last must look it up again.
+            // Consecutive requests often change the same parent. Take its path from a recent entry
+            // of `order`, so that `on_applied` only looks it up for the last request.
             let recent = if matches!(entry, Entry::Occupied(_)) {
                 3
             } else {

@@ -1,4 +1,4 @@
-//! Lets long loops show that they are still getting somewhere.
+//! Calls a callback during long loops, so that a busy server can show that it hasn't failed.
 
 use alloc::sync::Arc;
 use core::fmt;

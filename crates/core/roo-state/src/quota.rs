@@ -203,7 +203,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// What a node may cost besides its data, in bytes, before its tenant exceeds [`State::granted_cost`].
+/// The memory in bytes that [`State::granted_cost`] allows for each node, besides its data.
 const GRANTED_NODE_BYTES: u64 = 1024;
 
 /// What a client may do in a subtree.
@@ -215,7 +215,8 @@ pub enum SubtreeAccess {
 }
 
 impl State {
-    /// The memory in bytes that the hard limits of a quota stand for; `None` if it has none.
+    /// The memory in bytes that a subtree may use according to its quota's hard limits; `None` if
+    /// it has no hard limits.
     pub(crate) fn granted_cost(&self, prefix: &str) -> Option<u64> {
         let limits = self.read_quota_node(&limits_path(prefix))?;
         let nodes = u64::try_from(limits.count_hard_limit().max(limits.ephemerals())).ok();

@@ -1,4 +1,5 @@
-//! A batch: consecutive transactions in one buffer, which the log, the window and all links share.
+//! A batch: consecutive transactions in one buffer, which the log, the recent history in memory and
+//! all links to other servers share.
 //!
 //! The buffer has the records, and then the length of each but the last as a big-endian `u32`. So a
 //! single record is a batch as it is.

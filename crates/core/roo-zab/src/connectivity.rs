@@ -6,6 +6,8 @@
 //! connect to the receiver. A server is *cut off* if no quorum has reported that for a timeout.
 //! Without this, a server with the latest history behind a one-way partition would win every
 //! election, and never get a follower.
+//!
+//! A *position* is a server's current epoch and last zxid.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -3,6 +3,10 @@
 //!
 //! All effects that write the log or the epochs are created here, and all events that report them
 //! as done are handled here first. So the order of writes is decided in one place.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. A new *timeline* begins when an ensemble continues from a history
+//! that may lack acknowledged writes, as after a restore.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;

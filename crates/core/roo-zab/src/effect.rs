@@ -1,4 +1,7 @@
 //! Effects: the output of the Zab state machine. The caller executes them immediately and in order.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -255,8 +258,8 @@ pub enum FileEffect {
     BeginRecovery(Recovering),
     /// Durably record that an operator has told this server to trust the data that it has.
     ForceRecovery,
-    /// Write the commit mark and the other voters' progress, without a sync. Earlier records must
-    /// be durable first.
+    /// Write how far this server and the other voters have come, without a sync. Earlier records
+    /// must be durable first.
     RecordProgress {
         /// This server's history is committed up to here.
         commit_mark: Zxid,

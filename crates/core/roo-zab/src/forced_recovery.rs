@@ -4,6 +4,9 @@
 //! One server, the *coordinator*, collects a [`Summary`] from each server that it can reach.
 //! [`Survey::plan`] turns them into an [`Order`], which each of those servers gets as
 //! [`crate::Event::ForceRecovery`]. An ordinary election follows. ADR 0058 has the reasons.
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
+//! history.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -203,7 +206,9 @@ impl Survey {
             next.members
                 .retain(|id, it| self.is_present(*id) || it.role == MemberRole::Observer);
         }
-        // Such a list would block elections now, or bring back the absent voters when they return.
+        // Mark as outdated the old server list, and each list in a zoo.cfg of which the present
+        // servers aren't a quorum. They would block elections now, or bring back the absent voters
+        // later.
         let lists = self.servers.values().flat_map(|it| &it.list);
         let unusable = lists.filter(|it| !is_quorum(it, |id| self.is_present(id)));
         for list in unusable.chain([active]) {

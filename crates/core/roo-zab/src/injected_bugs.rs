@@ -2,6 +2,10 @@
 //!
 //! This requires the feature `injected-bugs`. Without it, `InjectedBugs::has` is always false and
 //! the compiler removes the buggy code.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. A new *timeline* begins when an ensemble continues from a history
+//! that may lack acknowledged writes, as after a restore.
 
 /// A bug to inject. Those from Apache ZooKeeper's tracker are named after their numbers there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

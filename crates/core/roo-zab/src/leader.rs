@@ -11,6 +11,9 @@
 //! have lost records or promises; any other is *intact*.
 //!
 //! Java: `Leader`, `LearnerHandler`.
+//!
+//! A new *timeline* begins when an ensemble continues from a history that may lack acknowledged
+//! writes, as after a restore.
 
 mod admission;
 mod broadcast;

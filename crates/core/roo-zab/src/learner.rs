@@ -8,6 +8,10 @@
 //! ```
 //!
 //! Java: `Learner`, `Follower`, `Observer`.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. The *commit mark* is the highest zxid that this server knows to be
+//! committed.
 
 mod discovery;
 mod following;

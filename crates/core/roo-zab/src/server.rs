@@ -1,5 +1,7 @@
 //! The state that outlives a role: the election, the leader and the learner all work on one
 //! [`Server`], which holds the log, the membership, the settings and the current time.
+//!
+//! The *commit mark* is the highest zxid that this server knows to be committed.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -71,7 +73,7 @@ pub(crate) struct Server {
     /// Whether a candidate has withdrawn, as one with a slow disk does, since this server last
     /// served.
     pub(crate) has_seen_withdrawal: bool,
-    /// Only for the log.
+    /// The last leadership transfer by this server. Only used for logging.
     pub(crate) last_handover: Option<crate::effect::Handover>,
     /// The epoch in which this process last served as a learner.
     pub(crate) followed_epoch: Option<u32>,

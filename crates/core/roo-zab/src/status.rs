@@ -1,4 +1,7 @@
 //! The status for `srvr`, `mntr`, logs and tests. The protocol itself doesn't use it.
+//!
+//! A new *timeline* begins when an ensemble continues from a history that may lack acknowledged
+//! writes, as after a restore. A *position* is a server's current epoch and last zxid.
 
 use alloc::vec::Vec;
 

@@ -7,6 +7,9 @@
 //!        |        +----> Learning  (learner.rs) ------+
 //!        +-- a reconfiguration named the leader --^
 //! ```
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
+//! history.
 
 mod forcing;
 mod monitoring;
@@ -138,7 +141,8 @@ impl Zab {
         steps.map(core::mem::take).unwrap_or_default()
     }
 
-    /// Sets how much memory the backlog may use beyond [`Config::max_unsynced_bytes`].
+    /// Sets how much memory the records that wait for the disk may use beyond
+    /// [`Config::max_unsynced_bytes`].
     pub const fn set_spare_bytes(&mut self, bytes: usize) {
         self.server.log.spare_bytes = bytes;
     }
@@ -491,7 +495,8 @@ impl Zab {
 
     fn on_reachable(&mut self, peer: ServerId, connect_ms: u64, effects: &mut Vec<Effect>) {
         self.server.connectivity.on_reachable(peer, connect_ms);
-        // This comes first, because the transport may only send the latest notification.
+        // Announce the leadership before sending the vote. The transport may only send the latest
+        // notification, and that must be the vote.
         if let RoleState::Leading(leader) = &self.role_state {
             leader.on_reachable(peer, &self.server, effects);
         }

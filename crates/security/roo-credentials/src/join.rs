@@ -81,7 +81,8 @@ pub struct JoinRequest {
 }
 
 impl JoinRequest {
-    /// The record of this host as server `id`, without an endorsement.
+    /// The registry's record of this host as server `id`. It still lacks the endorsement: the
+    /// signature on the host's public key by the member that lets it join.
     #[must_use]
     pub fn host(&self, id: i64) -> Host {
         Host {
@@ -157,7 +158,7 @@ pub struct Tokens {
 pub struct TokenEntry {
     /// The hash of the secret and of [`Registry::token_key`], without which nobody can forge an entry.
     secret_hash: String,
-    /// The hash of that key alone.
+    /// The hash of the registry's token key alone, without the secret.
     #[serde(default)]
     key_hash: String,
     /// In ms since 1970.

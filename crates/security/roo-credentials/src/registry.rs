@@ -1,5 +1,8 @@
 //! Whom an ensemble of `roo init` trusts: its CAs, its hosts, and the certificates of its clients.
 //!
+//! When a member lets a host join, it signs the host's public key. With this *endorsement*, the
+//! host can connect to servers whose copy of the registry doesn't list it yet.
+//!
 //! There is a copy in the tree, and one in each host's directory. Every fact in it only moves in one
 //! direction, such as from valid to revoked, and [`Registry::merge`] keeps the later state. So copies
 //! can be merged in any order, and an old one can't undo a revocation. ADR 0062 has the design.
@@ -45,9 +48,10 @@ pub struct Registry {
     pub hosts: BTreeMap<String, Host>,
     /// By [`Description::fingerprint`].
     pub clients: BTreeMap<String, Client>,
-    /// The members that are older than the registry, each with whether it must show a recorded key by now.
+    /// The servers that were members before the registry existed, each with whether it must now
+    /// present a recorded key.
     pub earlier_members: BTreeMap<i64, bool>,
-    /// Whether those members connect without TLS until then.
+    /// Whether `earlier_members` may connect without TLS as long as they need no recorded key.
     pub is_adopted: bool,
     /// Counts the changes that a disaster must not undo: revocations of clients, and changes of the CA.
     pub revision: u64,
@@ -76,9 +80,9 @@ pub struct Host {
     /// The values of `--host`.
     pub names: Vec<String>,
     pub join_port: u16,
-    /// By the host that has let it join; the first host signs for itself.
+    /// The signature of the host that has let this one join; the first host signs for itself.
     pub signature: Signature,
-    /// That host's [`HostKey::endorse`].
+    /// This host's public key, signed by the host that has let it join; see [`HostKey::endorse`].
     pub endorsement: String,
     /// The version of an ensemble in which it was a member.
     pub member_in: Option<i64>,
@@ -168,7 +172,8 @@ impl Registry {
     fn prune(&mut self) {
         let mut obsolete = Vec::new();
         for certificates in self.clients_by_subject().values() {
-            // Revoked entries need no signature, so they prove nothing about others.
+            // Revoked entries need no signature and could be forged, so they don't count as
+            // renewals.
             let mut valid = certificates.iter().filter(|(_, it)| !it.is_revoked);
             let renewed_at = valid.next().map_or(0, |(_, it)| it.valid_from);
             let expired = valid
@@ -335,13 +340,14 @@ impl Registry {
         }
     }
 
-    /// Revokes the hosts that a committed `ensemble` has lost. One that is older than a host says nothing
-    /// about that host.
+    /// Revokes the hosts that a committed `ensemble` has lost. An ensemble from before a host
+    /// became a member doesn't revoke that host.
     ///
-    /// A revocation closes the list of a host's entries, so it waits until this copy `is_current`.
+    /// Hosts are only revoked if this copy `is_current`, because entries that a revoked host has
+    /// signed are no longer accepted from other copies.
     pub fn follow_members(&mut self, ensemble: &Ensemble, is_current: bool) {
         let is_member = |id| ensemble.members.contains_key(&ServerId(id));
-        // Version 0 is only the list in a zoo.cfg.
+        // Version 0 is only the list in a zoo.cfg, which was never committed.
         if ensemble.version == 0 {
             return;
         }
@@ -385,13 +391,15 @@ impl Registry {
             Some((_, host)) if host.revoked_in.is_some() => Err(PeerRefusal::Removed),
             Some((0, host)) if host.id == id => Ok(()),
             _ if self.trusts_server(id) => Err(PeerRefusal::WrongKey(id)),
-            // This server has missed the join, and may need the new host for a quorum.
+            // The key is unknown, but a trusted host has endorsed it. This server has missed the
+            // join, and may need the new host for a quorum.
             Some((1.., _)) => Ok(()),
             _ => Err(PeerRefusal::Unrecorded),
         }
     }
 
-    /// What the host with this key presents after its certificate, in PEM.
+    /// The chain of endorsements that the host with this key presents after its certificate, in
+    /// PEM.
     #[must_use]
     pub fn endorsements(&self, key: &str) -> String {
         let chain = std::iter::successors(self.hosts.get_key_value(key), |(key, host)| {

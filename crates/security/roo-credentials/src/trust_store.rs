@@ -1,4 +1,6 @@
 //! A running server's copy of the [`Registry`], and the connections that depend on it.
+//!
+//! The registry lists the CAs, hosts and client certificates that an ensemble of `roo init` trusts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -73,7 +75,7 @@ pub struct Expiration {
 /// A finding for `roo doctor`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advice {
-    /// Otherwise, it's only a note.
+    /// Whether the finding is a warning rather than a note.
     pub is_warning: bool,
     pub problem: String,
     pub remedy: String,

@@ -28,7 +28,7 @@ pub struct Description {
     pub valid: Validity,
     /// A hash of the signed content, in 32 hexadecimal digits.
     pub fingerprint: String,
-    /// Such a hash of the public key.
+    /// A hash of the public key, in the same format as `fingerprint`.
     pub key_id: String,
 }
 

@@ -31,7 +31,8 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The key and its chain, followed by the certificates in the PEM text `endorsements`.
+    /// The key and its chain, followed by the certificates in the PEM text `endorsements`, with
+    /// which other hosts of the ensemble vouch for the key.
     pub(crate) fn resolver(&self, endorsements: &str) -> Arc<SingleCertAndKey> {
         let mut key = self.key.clone();
         key.cert

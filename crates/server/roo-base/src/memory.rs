@@ -10,12 +10,12 @@ use crate::log_limiter::LogLimiter;
 
 const MIB: usize = 1 << 20;
 
-/// What a full tree leaves for connections and writes in progress, besides 1/32 of the limit. With
-/// more, the tree would hold less than in Apache ZooKeeper.
+/// The memory that is reserved for connections and writes in progress, in addition to 1/32 of the
+/// limit. With a larger reserve, the tree would hold less than in Apache ZooKeeper.
 const BUFFER_BYTES: u64 = 24 << 20;
 
-/// What a full tree leaves for caches and tables that stay at their peak size. In a small container, they
-/// don't fit beside the program into the memory beyond the limit.
+/// The memory that is reserved for caches and tables that stay at their peak size. In a small
+/// container, the margin above the limit is too small for both them and the program.
 const OVERHEAD_BYTES: u64 = 8 << 20;
 
 /// Beyond a limit of this size, single buffers grow half as fast as the limit.
@@ -66,8 +66,8 @@ pub struct MemoryBudget {
     pub large_writes: usize,
     /// The committed records that are kept for learners that reconnect.
     pub commit_log: usize,
-    /// The records that wait for a leader's disk. This and the next queue share their records with the
-    /// commit log.
+    /// The records that wait for a leader's disk. This queue and `send_queue` share their records
+    /// with the commit log.
     pub unsynced: usize,
     /// The messages that wait to be sent to one other server.
     pub send_queue: usize,
@@ -77,9 +77,9 @@ pub struct MemoryBudget {
     pub receive_queue: usize,
     /// Each of the HTTP API's four budgets for requests and responses.
     pub api_messages: usize,
-    /// Each of its budgets for watch events and for the responses to admin commands.
+    /// Each of the HTTP API's budgets for watch events and for the responses to admin commands.
     pub api_queues: usize,
-    /// What its watches and sessions keep between requests.
+    /// What the HTTP API's watches and sessions keep between requests.
     pub api_streams: usize,
     /// The lines that wait for the audit log.
     pub audit_queue: usize,

@@ -1,5 +1,6 @@
-//! Keeps this server's copy of the registry of `roo init` equal to the others. This is in this crate because
-//! writing to the tree takes a client of the gateway.
+//! Keeps this server's copy of the registry (the CAs, hosts and certificates that an ensemble of
+//! `roo init` trusts) equal to the other servers' copies. This is in this crate because writing to
+//! the tree takes a client of the gateway.
 //!
 //! Changes normally arrive through the tree. Servers also ask each other, so that a revocation reaches one that
 //! is far behind or has no leader.
@@ -138,7 +139,8 @@ async fn write_node(client: &Client, trust: &TrustStore) -> roo_client::Result<(
                     .await
                     .map(drop);
             }
-            // Whoever has created this node may be able to read it.
+            // The node isn't this ensemble's registry. Create it again, because its ACL may let its
+            // creator read it.
             client.delete(REGISTRY_PATH, version).await?;
         }
         Err(error) if *error.kind() == ErrorKind::NoNode => {}

@@ -49,21 +49,24 @@ pub fn log_limits(volumes: &Volumes, policy: Option<PurgePolicy>) -> LogLimits {
     }
 }
 
-/// The most bytes per second that the log may take while a snapshot is being written. No log can be purged
-/// until that ends, so faster writes could fill the disk first.
+/// The limit on log writes, in bytes per second, while a snapshot is being written. The logs that
+/// the snapshot makes obsolete can't be purged until it's complete, so faster writes could fill the
+/// disk first.
 #[must_use]
 pub fn log_rate_limit(volumes: &Volumes) -> u64 {
     (volumes.logs.headroom() / 8).max(MIN_LOG_BYTES)
 }
 
-/// Files of less than this size in total aren't given up, because they wouldn't keep a server running.
+/// If the server's files on a volume total less than this, [`purge_retained`] leaves them alone:
+/// removing them would free too little space to help.
 const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
 
-/// Removes files that a purge would keep, oldest first, until no volume is critical: first the logs that
-/// only the backup needs, and then one generation after the other, that is, a snapshot and its logs.
+/// Frees space on a nearly full disk by removing files that an ordinary purge keeps. It first
+/// removes the logs that only the backup needs, and then the oldest snapshots with their logs, one
+/// at a time, until no volume is critically full.
 ///
-/// A restart needs the newest snapshot and the logs after it, so those always stay. Older generations
-/// only go if `is_intact` confirms one of the snapshots that stay.
+/// A snapshot among the newest `retain` is only removed if `is_intact` confirms a newer one, so
+/// that the server can still restart.
 ///
 /// # Errors
 /// If a file can't be read or removed.
@@ -99,8 +102,9 @@ pub fn purge_retained(
     Ok(report)
 }
 
-/// Reduces each history that a leader's snapshot has replaced to its newest generation, which still has
-/// its final state. Returns the number of removed files.
+/// Purges the directories with files that a leader's snapshot has replaced. Each keeps its newest
+/// snapshot and the logs after it, from which its final state can still be restored. Returns the
+/// number of removed files.
 ///
 /// # Errors
 /// If a file can't be read or removed.

@@ -1,6 +1,8 @@
-//! Handles cloned data directories. If the configuration names none of the servers recorded in the
-//! data directory, those servers may still be running as another ensemble, and this server must not
-//! contact them.
+//! Keeps a clone away from the ensemble that it was copied from.
+//!
+//! For example, an operator copies a production directory to a test machine, and writes a new
+//! `zoo.cfg`. The directory still records the production servers, which the test server must not
+//! contact. So if the configuration has none of the recorded addresses, the server drops them:
 //!
 //! | the directory | may be | so the server |
 //! |---|---|---|
@@ -75,14 +77,15 @@ fn forget_backup_and_config(plan: &mut StartPlan) {
     if let Some(location) = cluster.backup.take() {
         cluster.id.original_backup = Some(fingerprint(&location));
     }
-    // Even without a backup, its followers must see that this server has left the old addresses.
+    // `original_backup` also tells followers that their leader is a clone, so set it to 0 if the
+    // original had no backup.
     cluster.id.original_backup.get_or_insert(0);
     plan.forgets_dynamic_config = true;
 }
 
-/// Fails if the configured servers aren't a quorum of an ensemble in which this server votes. They could
-/// never elect a leader under that ensemble, and on their own they would accept writes that the rest of it
-/// never sees.
+/// Fails if this server votes in a recorded ensemble, and the configuration lists too few of that
+/// ensemble's voters for a quorum. With the recorded quorums, the listed servers could never elect
+/// a leader. With their own, they would accept writes that the other voters never see.
 fn require_quorum(remembered: &RememberedEnsembles, config: &NodeConfig) -> Result<(), StoreError> {
     let (ensemble, problem) = match &config.member {
         None => (
@@ -138,8 +141,9 @@ fn replace_addresses(ensemble: &mut Ensemble, config: &MemberConfig) {
 /// Strips the ensemble from a logged reconfiguration that a clone has inherited, so that it doesn't
 /// bring back the original's servers.
 ///
-/// A server stores each proposed ensemble as `next` before it logs it. So a logged ensemble is
-/// inherited if it's newer than `current`, and shares no address with `current` or `next`.
+/// An ensemble that was proposed to this server itself is stored as `next`
+/// ([invariant](roo_store::invariants) *Ensemble first*). So a logged ensemble is inherited if it's
+/// newer than `current`, and shares no address with `current` or `next`.
 #[must_use]
 pub fn without_foreign_ensemble(
     mut proposal: Proposal,

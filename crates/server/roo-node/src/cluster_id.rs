@@ -7,9 +7,10 @@
 //! Once all voters are known to follow this rule, the id is *settled*, which means final. Servers
 //! refuse each other if both ids are settled and differ. ADR 0025 has the reasons.
 //!
-//! Servers that start empty and elect a leader without the others begin a new history. Its id is
-//! *original* (chosen while there was no data), but not settled. A member that returns with the old
-//! history follows them, but keeps its old files (ADR 0053).
+//! If empty servers elect a leader while the servers with data are down, they begin a new history.
+//! Its id is *original*: it was chosen while there was no data, so it identifies that history even
+//! before it's settled. A member that returns with the old history follows the new leader, and
+//! moves its old files aside (ADR 0053).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,7 +38,8 @@ use crate::error::FatalError;
 /// gives the operator time to notice that the server was started on a backup.
 const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 
-/// Says what happens to the files that a server finds at its first start in a directory.
+/// At the first start in a directory that already has data, logs when those files will be purged.
+/// Warns if a standalone server finds snapshots but no logs.
 pub(crate) fn log_inherited_files(
     disk: &dyn Disk,
     dir: &DataDir,
@@ -73,8 +75,10 @@ fn warn_of_missing_logs(newest: &Path) {
     );
 }
 
-/// Records whether this is a standalone server. If a standalone server with data joins an ensemble
-/// later, the ensemble's data must not replace its own. One without data may join.
+/// Records in `roo.meta` whether this server is standalone.
+///
+/// When a standalone server with data becomes a member, its cluster id is settled, so that an
+/// unrelated ensemble can't overwrite the data. If its tree is empty, it may join any ensemble.
 ///
 /// # Errors
 /// When the file cannot be written.
@@ -116,12 +120,15 @@ struct ClusterIds {
     others: BTreeMap<ServerId, Option<ClusterId>>,
     /// The leader to which this server last connected.
     leader: Option<ServerId>,
-    /// The first id that `leader` has reported since then. A later one may come from an emptied
-    /// directory, while this server still works through the old link's packets.
+    /// The first id that `leader` has reported since this server connected. Later ids are ignored:
+    /// the leader may have restarted with an empty directory, while this server is still processing
+    /// the history that it sent before.
     leader_id: Option<ClusterId>,
 }
 
 impl ClusterIds {
+    /// Whether the ids prove that `peer` has another history. Different ids alone don't: servers
+    /// that are migrated from one Apache ensemble each choose their own id for the same data.
     fn is_unrelated(&self, peer: ServerId) -> bool {
         let is_unique = |it: ClusterId| it.is_settled || it.is_original;
         let theirs = self.others.get(&peer).copied().flatten();
@@ -241,8 +248,8 @@ impl ClusterIdTracker {
                 ..
             }
         );
-        // The current role doesn't show who has requested the write: a learner can lose its link in the
-        // same batch of events that brought the epoch.
+        // Check who won the election, not whether this server is following now: a learner can
+        // receive the epoch and lose its link in the same batch of events.
         let is_skipped =
             injected_bugs::has(Bug::SkippedClusterId) && zab.state() == PeerState::Looking;
         if adopts_epoch && !zab.has_won_last_election() && !is_skipped {
@@ -250,7 +257,8 @@ impl ClusterIdTracker {
         }
     }
 
-    /// Whether a peer had served an unrelated history when this server last connected to it.
+    /// Whether `peer` had the settled id of an unrelated history when this server last connected to
+    /// it.
     #[must_use]
     pub fn has_other_history(&self, peer: ServerId) -> bool {
         let ids = self.ids.lock();
@@ -299,7 +307,7 @@ impl ClusterIdTracker {
         true
     }
 
-    /// Whether [`ClusterIdTracker::save`] has something to write, and isn't running.
+    /// Whether `roo.meta` has unsaved changes, and no [`ClusterIdTracker::save`] is in progress.
     #[must_use]
     pub fn needs_saving(&self) -> bool {
         self.stage();
@@ -315,7 +323,8 @@ impl ClusterIdTracker {
         self.file.save()
     }
 
-    /// Lets the cluster id become durable together with the next change of `roo.state`.
+    /// Updates the cluster id in the metadata in memory, so that the next save of `roo.state` or
+    /// `roo.meta` includes it.
     pub(crate) fn stage(&self) {
         let ids = self.ids.lock();
         self.file.change(|meta| meta.cluster.id = ids.own);
@@ -338,7 +347,7 @@ impl ClusterIdTracker {
     pub fn lower_purge_exemption(&self, last: Option<Zxid>) {
         self.file
             .change(|it| it.newest_inherited_file = it.newest_inherited_file.min(last));
-        // The next start corrects the file.
+        // A failure isn't fatal, because the next start corrects `roo.meta`.
         if let Err(error) = self.file.save() {
             tracing::warn!(%error, "cannot record which files may be purged");
         }
@@ -395,8 +404,8 @@ fn settled_id(
         return Some(settled(id));
     }
     let mut voters = ensemble.voters().filter(|voter| *voter != me);
-    // Every voter must have reported an id. An Apache server has none: it could lead, and get a
-    // different id later.
+    // Every voter must have reported an id. An Apache server has none, so if it became the leader,
+    // it wouldn't pass this id on, and the ensemble could later settle on a different one.
     let agree = voters.all(|voter| match others.get(&voter) {
         Some(Some(theirs)) => !theirs.is_settled || theirs.id == own.id,
         Some(None) | None => false,

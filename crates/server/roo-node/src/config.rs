@@ -37,21 +37,23 @@ pub struct NodeConfig {
     pub member: Option<MemberConfig>,
 }
 
-/// A server's place in its ensemble. The caller fills it in from the configuration files, and
-/// [`crate::start::Startup::new`] corrects it with what the data directory records.
+/// The settings of a member of an ensemble. The caller fills them in from the configuration files.
+/// [`crate::membership::load_membership`] then updates them from the data directory, which records
+/// the ensemble that is really active.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
     pub me: ServerId,
-    /// The ensemble in the configuration files; after the correction, the active one.
+    /// The active ensemble. Before `load_membership`, the one in the configuration files.
     pub ensemble: Ensemble,
     /// An ensemble that was proposed before the last stop, and may not be active yet.
     pub next_ensemble: Option<Ensemble>,
-    /// After the correction, the ensemble in the configuration files. It stays `None` with
+    /// The ensemble in the configuration files, set by `load_membership`. It stays `None` with
     /// `reconfigEnabled`, where editing those files doesn't change the ensemble.
     pub configured: Option<Ensemble>,
-    /// Set by the correction; see [`roo_zab::RecoveredState::pending_list`].
+    /// Set by `load_membership`; see [`roo_zab::RecoveredState::pending_list`].
     pub pending_list: Option<Ensemble>,
-    /// Set by the correction if the server has served in `ensemble`, except with `reconfigEnabled`.
+    /// Whether the server has served in `ensemble`. Set by `load_membership`, except with
+    /// `reconfigEnabled`.
     pub has_served: bool,
     /// The addresses of all servers in the configuration files.
     pub endpoints: Endpoints,

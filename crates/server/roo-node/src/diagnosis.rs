@@ -1,4 +1,4 @@
-//! Derives the advice of `roo status` and the log from the state of an election.
+//! Explains why an election hasn't produced a leader, for `roo status` and the log.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,10 @@ use roo_status::waiting::{Voters, Waiting};
 use roo_zab::status::{Phase, Status};
 
 /// Describes what the election is waiting for, if recovering voters are the reason why there is no
-/// leader. The election still counts voters that took part and have stopped since, so the caller names
-/// those that are `unreachable`.
+/// leader.
+///
+/// `unreachable` lists the servers that this one can't reach now. `zab` alone doesn't show them
+/// all, because it still counts a server that has voted and then stopped.
 pub fn election_wait_reason(
     me: ServerId,
     ensemble: &Ensemble,

@@ -32,11 +32,13 @@ pub struct AdaptiveGroupCommit {
     applied: Zxid,
     /// The last proposal that has been released to the log and the followers.
     released: Zxid,
-    /// The zxid that is reached when every client that was answered has written again, and when to
-    /// stop waiting for it.
+    /// The zxid that proposals will reach if every client that just got a reply sends another
+    /// write, and the deadline for those writes.
     expected: Option<(Zxid, Duration)>,
-    /// The last proposal from before the followers were told that they may commit. Their clients can
-    /// write again before this server has committed, so later proposals count as expected ones.
+    /// The last proposal at the time when the leader announced that its log is durable. From then
+    /// on, followers can reply to their clients, whose next writes may arrive before the leader
+    /// itself commits. `expected` is counted from here, so that the leader doesn't wait for writes
+    /// that it already has.
     before_announcement: Option<Zxid>,
     /// Since when proposals have been held back.
     held_since: Option<Duration>,
@@ -70,7 +72,8 @@ impl AdaptiveGroupCommit {
         self.expected = Some((Zxid(from.0.saturating_add(answered)), now + max_delay));
     }
 
-    /// Records that followers may now answer writes, while the proposals up to `held` are held back.
+    /// Records that the leader has sent [`Message::Durable`], which lets followers reply to their
+    /// clients. `held` is the last proposal that is being held back, if any.
     pub fn on_announcement(&mut self, held: Option<Zxid>) {
         self.before_announcement
             .get_or_insert(held.unwrap_or(self.released));
@@ -170,9 +173,9 @@ mod tests {
     const SYNC: Duration = Duration::from_millis(2);
     const STEP: Duration = Duration::from_micros(50);
 
-    /// Simulates a disk and clients for 100,000 steps, and returns the sorted latencies. The first
-    /// writes are due at these steps, and `next` says when one that was due and is answered at these
-    /// steps is followed by another.
+    /// Simulates a disk and clients for 100,000 steps, and returns the sorted latencies. `due` has
+    /// the step of each client's first write. `next(sent, answered)` returns the step of its next
+    /// write.
     fn latencies(
         max_delay: Duration,
         mut due: Vec<u32>,

@@ -1,6 +1,7 @@
-//! One server between its files and its replica: how it starts, and how it executes the replica's
-//! storage jobs. `roo-server` adds threads and metrics, and the simulator adds delays and faults.
-//! Neither decides what happens to the files.
+//! Connects a server's replica to its files: creates the replica from the data directory at
+//! startup, and executes its storage jobs afterwards. `roo-server` and the simulator both use this
+//! crate, so they make the same decisions about the files. [`roo_store::invariants`] lists the
+//! rules that those decisions must follow.
 //!
 //! This crate starts no threads, opens no sockets and reads no clock. It reaches files only through
 //! [`roo_store::disk::Disk`], and returns fatal conditions as errors.
@@ -10,7 +11,7 @@
 //! - [`membership`][]: the ensemble in which a server starts
 //! - [`clones`][]: keeps a copy of a data directory away from the original's ensemble
 //! - [`cluster_id`][]: tells this ensemble's history from unrelated ones
-//! - [`diagnosis`][]: why an election waits
+//! - [`diagnosis`][]: explains why no leader is elected
 //! - [`worker`][]: executes storage jobs
 //! - [`cleanup`][]: removes old files, and reports those that were moved aside
 //! - [`outbox`][]: collects the replica's messages and jobs, and holds back proposals for as long as

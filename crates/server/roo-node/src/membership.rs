@@ -48,8 +48,9 @@ pub fn load_membership(member: &mut MemberConfig, remembered: &mut RememberedEns
     member.configured = Some(configured);
 }
 
-/// Refuses a member that has lost its membership, and is a quorum alone according to its zoo.cfg. That
-/// list may not have taken effect yet, and no other server would tell it.
+/// Refuses to start a member that has lost the record of its ensemble, if zoo.cfg makes it a quorum
+/// by itself. The active ensemble may still have other voters, and this server would elect itself
+/// without ever hearing from them.
 pub(crate) fn require_known_membership(
     config: &NodeConfig,
     plan: &mut StartPlan,
@@ -101,7 +102,8 @@ fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles
         }
         member.ensemble = active;
     }
-    // Of equal versions, the last one wins. Only the stored ensemble has `Ensemble::outdated`.
+    // If the versions are equal, `max_by_key` returns the last one. That must be the stored
+    // ensemble, because the configuration files don't contain `Ensemble::outdated`.
     let proposed = [member.next_ensemble.take(), stored.proposed];
     let proposed = proposed.into_iter().flatten();
     member.next_ensemble = proposed
@@ -154,8 +156,8 @@ pub(crate) fn warn_of_config_mismatch(configured: &Ensemble, active: &Ensemble, 
 }
 
 /// Describes the configured servers for a message, if they differ from the active ensemble.
-/// Addresses are shown where they differ. This server's own address is ignored, because it may be a
-/// local listening address. So is everything that `roo member` has replaced.
+/// Addresses are shown where they differ. Two differences don't count: this server's own address,
+/// which may be a local listening address, and lines that `roo member` has replaced.
 #[must_use]
 pub fn difference(configured: &Ensemble, active: &Ensemble, me: ServerId) -> Option<String> {
     let configured = active.corrected(configured);

@@ -1,7 +1,8 @@
-//! Collects the messages and storage jobs that the replica has requested, and decides when they leave.
+//! Collects the messages and storage jobs that the replica has requested, and decides when to
+//! release them.
 //!
-//! They usually leave at the end of each iteration of the replica loop. But new proposals may stay
-//! behind for a moment, so that more writes share their sync; see [`crate::group_commit`].
+//! They are usually released at the end of each iteration of the replica loop. New proposals may be
+//! held back briefly, so that more writes share their sync; see [`crate::group_commit`].
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ pub struct Outbox<S> {
 /// The decision to keep the proposals and the jobs in the [`Outbox`].
 #[derive(Debug)]
 pub struct Hold {
-    /// The caller must ask again after at most this time.
+    /// The caller must call [`Outbox::hold`] again within this time.
     pub timeout: Duration,
     /// The messages that aren't proposals, which the caller must send now.
     pub other_messages: Messages,
@@ -78,7 +79,7 @@ impl<S> Outbox<S> {
         })
     }
 
-    /// Returns the jobs, all of which the caller must take out.
+    /// Releases the pending jobs. The caller must drain the returned vector.
     pub fn release_jobs(&mut self) -> &mut Vec<Job<S>> {
         if let Some(last) = self.last_record() {
             self.group_commit.on_release(last);

@@ -1,5 +1,5 @@
-//! A server's start, from its files to a replica. Each stage returns what the next one needs, so they
-//! can only run in this order:
+//! Starts a server: loads its files, and creates its replica. Each stage returns what the next one
+//! needs, so they can only run in this order:
 //!
 //! 1. [`open_dir`] locks the directories.
 //! 2. [`Startup::new`] reads the metadata files, and decides the membership. It writes nothing.
@@ -42,8 +42,9 @@ use crate::worker::StorageWorker;
 pub fn open_dir(config: &NodeConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
     let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
     let member = config.member.as_ref();
-    // Only a voter refuses to start without the logs that Apache ZooKeeper wrote. An observer can't
-    // become the leader, and a standalone server may start from a restored snapshot.
+    // A voter that was migrated without Apache ZooKeeper's logs could lead with incomplete data, so
+    // it refuses to start. An observer can't become the leader, and a standalone server may start
+    // from a restored snapshot.
     if member.is_some_and(|member| member.ensemble.is_voter(member.me)) {
         log_location::require_apaches_logs(disk, data_dir, logs)?;
     }
@@ -58,7 +59,7 @@ pub struct Environment {
     pub directory_ids: [u64; 2],
     /// A random number, which becomes the cluster id of a member without data.
     pub empty_cluster_id: u64,
-    /// A random number, which becomes the token of the epochs that this process leads.
+    /// A random number that identifies the epochs that this process leads; see [`Lineage`].
     pub epoch_token: u64,
 }
 
@@ -69,7 +70,8 @@ pub enum OnDamage {
     Recover,
     /// Return an error.
     Refuse,
-    /// Continue with what is left, on an operator's order. This is a *forced* start.
+    /// Continue with the remaining data, because an operator has run `roo recover`. This is a
+    /// *forced* start.
     Accept,
 }
 
@@ -109,7 +111,8 @@ impl Startup {
         clones::detach_from_original(&config, &mut plan, has_alias)?;
         if let Some(member) = &mut config.member {
             load_membership(member, &mut plan.meta.cluster.ensembles);
-            // Other voters may have what this one lacks, and only a running server can ask them.
+            // A forced start only ends a recovery if this server is a quorum by itself. Otherwise,
+            // other voters may have the missing data, and the server must be running to ask them.
             let mut ensembles = member.pending_list.iter().chain([&member.ensemble]);
             if ensembles.any(|it| it.tolerated_failures(&[member.me].into()).is_none()) {
                 plan.keep_recovering();
@@ -126,7 +129,8 @@ impl Startup {
         })
     }
 
-    /// Why [`Self::load`] would refuse a member's log directory, if the other servers could make up for it.
+    /// If a member has lost its log directory, the error that [`Self::load`] will return.
+    /// [`Self::give_up_logs`] lets the member recover from the other servers instead.
     #[must_use]
     pub const fn lost_logs(&self) -> Option<&StoreError> {
         self.plan.lost_logs.as_ref()
@@ -260,7 +264,8 @@ impl LoadedNode {
         remove_obsolete_files(self.disk.as_ref(), &self.dir);
         let (disk, dir) = (self.disk.as_ref(), &self.dir);
         let probe = || data_dir::has_disk_space(disk, &dir.logs, self.config.min_free_bytes);
-        // If that isn't enough, the running server purges, and then starts again.
+        // If the disk is still full after `make_room`, the server starts without writing. It then
+        // purges old files, and restarts when there is enough space.
         let has_disk_space = probe()? || {
             make_room(disk, dir, self.environment.now);
             probe()?
@@ -278,13 +283,16 @@ impl LoadedNode {
             Arc::clone(store.meta()),
             config.data_dir.clone(),
         ));
-        // A server that damage has emptied only leads after a forced recovery, which reuses no zxids.
+        // An empty member needs a new cluster id, because it would reuse zxids as a leader. A
+        // member that is empty because of damage doesn't: it can only lead after a forced recovery,
+        // which skips to a later epoch.
         let is_damaged = store
             .health()
             .recovering
             .is_some_and(|it| it.cause.is_fault());
         if store.is_empty_member() && tree.is_untouched && !is_damaged {
-            // With a new id after a forced recovery, the servers that return would refuse this one.
+            // Keep a settled id after a forced recovery, too. Otherwise, the servers that were down
+            // would refuse this one when they return.
             cluster_id.start_empty(
                 store.health().recovering.is_some() || self.opened.is_forced,
                 environment.empty_cluster_id,
@@ -321,8 +329,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Completes a new database, and does nothing for an existing one. Call it before the first job:
-    /// Apache ZooKeeper doesn't start from logs alone, so `write_snapshot` must precede the first record.
+    /// Writes the first snapshot of a new database, and does nothing for an existing one. Call it
+    /// before the first job ([invariant](roo_store::invariants) *Snapshot first*).
     ///
     /// # Errors
     /// If the disk fails.
@@ -496,7 +504,8 @@ fn unexpectedly_empty(dir: &DataDir, config: &NodeConfig) -> StoreError {
     StoreError::Layout {
         path: dir.snapshots.clone(),
         what: "it has no database, and db.autocreate=false forbids creating one".into(),
-        // With `initialize`, an empty server votes, and could elect one that lacks writes.
+        // Warn members against `initialize`: it lets an empty server vote, which could elect a
+        // leader that lacks acknowledged writes.
         advice: if config.member.is_some() {
             "is the disk mounted? If the data is lost, start once with db.autocreate=true, and the \
              server copies everything from the others. Only if this ensemble has never held data, \

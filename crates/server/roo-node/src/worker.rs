@@ -1,8 +1,9 @@
 //! Executes the replica's storage jobs, in the order in which it has requested them.
 //!
-//! Consecutive records are written together and share a sync. Every other job waits until all earlier
-//! records are durable. The worker never waits for a sync unasked: [`StorageWorker::run`] returns the
-//! next slow [`Step`], and the caller decides on which thread, or at which simulated time, it happens.
+//! Consecutive records are written together and share a sync. Jobs that need their own sync wait
+//! until all earlier records are durable. [`StorageWorker::run`] returns each such slow [`Step`]
+//! instead of executing it, so that the caller can choose the thread, or the simulated time, for
+//! it.
 
 mod file_effects;
 mod replacement;
@@ -135,7 +136,7 @@ pub trait Host {
 
     fn now(&self) -> WallTime;
 
-    /// Changes the [`DurableLog`] for which snapshots wait.
+    /// Updates the [`DurableLog`], which decides when a new snapshot may get its final name.
     fn update_durable_log(&mut self, change: impl FnOnce(&mut DurableLog));
 
     /// Runs `work` while the server publishes no snapshot of its own.
@@ -174,8 +175,9 @@ pub trait Host {
     fn load_state(&mut self, file: &SnapshotFile) -> Result<(), StoreError>;
 }
 
-/// The size of a batch while a learner catches up. Only its last sync matters, and an election may
-/// wait for it.
+/// While a learner catches up, a batch may exceed `max_batch_records` until it has this many bytes.
+/// The learner acknowledges nothing before it has caught up, so more syncs would only delay it, and
+/// a new leader may be waiting for it.
 const CATCH_UP_BATCH_BYTES: usize = 16 << 20;
 
 /// Owns the files of a running server. After any error, the server must end.
@@ -189,8 +191,8 @@ pub struct StorageWorker {
     keeps_log: bool,
     /// The records that were appended, and aren't durable yet.
     unsynced: SyncGroup,
-    /// The commit mark and the zxids seen on other servers. They wait here until the sync of `unsynced`
-    /// has ended, because the mark must not cover records that a crash could lose.
+    /// The commit mark, and the zxids that other voters have acknowledged. They are written once
+    /// `unsynced` is durable ([invariant](roo_store::invariants) *Commit mark*).
     progress: Option<(Zxid, WitnessedZxids)>,
     /// The content of the last [`FileEffect::ExpectSnapshot`].
     expected_snapshot: (Lineage, Ancestry),
@@ -245,7 +247,8 @@ impl StorageWorker {
                 && batch.count() > 1
                 && self.unsynced.records + batch.count() > self.config.max_batch_records
             {
-                // Only some of its records may share this sync.
+                // The batch exceeds the limit for one sync. Split it into one job per record, and
+                // put those at the front of the queue.
                 jobs.extend(batch.proposals().map(|it| Job::Append {
                     batch: it.into(),
                     queued,
@@ -264,8 +267,9 @@ impl StorageWorker {
         Ok(Step::Sync(self.unsynced))
     }
 
-    /// Lets a proposed ensemble become durable together with the current epoch that follows it. That
-    /// saves the first election two syncs. A dynamic configuration must still be written first.
+    /// If the next jobs store a proposed ensemble and then the current epoch, merges them into one
+    /// write, which saves two syncs in the first election. With `reconfigEnabled`, they stay
+    /// separate ([invariant](roo_store::invariants) *Dynamic configuration first*).
     fn stage_ensemble_for_epoch<S>(&self, jobs: &mut VecDeque<Job<S>>) {
         let mut writes = jobs
             .iter()

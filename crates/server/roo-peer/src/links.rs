@@ -71,7 +71,7 @@ impl PeerLinks {
         let random = getrandom::u64().map_err(std::io::Error::other);
         let instance = InstanceId(random.map_err(StartError::Random)?);
         let number = AtomicUsize::new(0);
-        // Each packet would wake a second worker, too.
+        // Use a single worker thread: with two, each packet would wake both.
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .max_blocking_threads(MAX_BLOCKING_THREADS)

@@ -85,7 +85,8 @@ const ADMIN_QUEUE: usize = 32;
 /// Snapshots that may wait to be written.
 const SNAPSHOT_QUEUE: usize = 32;
 
-/// More threads mostly wake up for less work each.
+/// The limit on the default number of I/O threads. More threads would mostly wake up for less work
+/// each.
 const MAX_DEFAULT_IO_THREADS: usize = 8;
 
 /// A running server.

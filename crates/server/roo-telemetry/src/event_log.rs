@@ -1,5 +1,8 @@
 //! A server's latest events and warnings, for `roo events`, `roo doctor` and the console.
 //!
+//! A *storm* is a burst of client events of one kind. A *detail* is an event that is routine or
+//! part of a storm: it isn't logged, and only a search for its path or session finds it.
+//!
 //! They're kept in memory, and appended to a file of JSON lines by a thread that may block. The file isn't
 //! synced, and its damage only loses events.
 
@@ -108,7 +111,8 @@ impl EventLog {
         self.record(event(Kind::Ensemble, Level::Warning, text));
     }
 
-    /// Keeps an event, and logs it unless it's a detail. In a storm of clients' events, it becomes one.
+    /// Keeps an event, and logs it unless it's a detail. In a storm of clients' events, the later
+    /// ones become details.
     pub fn record(&self, mut event: Event) {
         if !event.is_detail && event.session.is_some() {
             let mut records = self.records.lock();

@@ -22,7 +22,8 @@ const MAX_PAUSE_MS: i64 = 30_000;
 /// For how long before a deletion other deletes are counted, in ms.
 const LOOKBACK_MS: i64 = 3_600_000;
 
-/// Applications routinely delete fewer nodes in a row.
+/// If a session that also writes to the subtree deletes fewer nodes in a row, that counts as an
+/// application's routine work, and not as an attempt to delete the subtree.
 const MIN_ATTEMPT_NODES: usize = 100;
 
 /// How many finished deletions are kept. A busy application makes millions.
@@ -158,8 +159,8 @@ impl<'p> DeletionFinder<'p> {
         }
     }
 
-    /// Once the top node is gone, nobody means the application's routine deletes from before. Others may
-    /// have been a first attempt to delete the subtree.
+    /// Records a deletion that has removed the top node. Drops earlier ones that look like an
+    /// application's routine work, and keeps those that may have been a first attempt.
     fn complete(&mut self, deletion: Deletion) {
         self.finished.extend(self.open.drain().map(|(_, it)| it));
         self.finished.retain(|it| {
@@ -179,7 +180,8 @@ impl<'p> DeletionFinder<'p> {
         self.latest
     }
 
-    /// The deletions that somebody who misses the subtree could mean, the largest first.
+    /// The deletions that an operator may want to undo: complete ones first, then recursive ones,
+    /// each by descending size.
     #[must_use]
     pub fn candidates(mut self) -> Vec<Deletion> {
         self.finished.extend(self.open.into_values());
@@ -206,7 +208,8 @@ impl Deletion {
         ))
     }
 
-    /// Whether logs that begin at this time could lack its first part, or the deletion that was meant.
+    /// Whether to search logs from before `start_ms`: this deletion may have begun earlier or, if
+    /// it's incomplete, the operator may be looking for an earlier one.
     #[must_use]
     pub const fn may_need_logs_before(&self, start_ms: i64) -> bool {
         !self.is_complete || self.began_ms.saturating_sub(start_ms) <= MAX_PAUSE_MS

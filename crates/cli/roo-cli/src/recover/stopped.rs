@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Dialogue;
 use crate::server::start_failure;
 
-/// Makes a server accept the files that it refuses.
+/// Makes a server that refuses to start continue with the data that is left in its files.
 pub(super) fn recover(
     config: &ServerConfig,
     is_config_named: bool,

@@ -47,7 +47,8 @@ pub(super) fn write_other_formats(
     write_bundle(signer, pem)?;
     let (has_settings, p12) = (password.is_some(), absolute(&pem.with_extension("p12")));
     let password = password.map_or_else(random_text, Ok)?;
-    // Files with these names may have been planted, so their owners don't get the new ones.
+    // Another user may have created files with these names, so the new files don't inherit their
+    // owners.
     replace(
         p12.as_ref(),
         &issued.pkcs12(&signer.bundle(), &password)?,

@@ -10,7 +10,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
-/// Far more than any key store needs.
+/// The size limit for a file, which is far more than any key store needs.
 const MAX_BYTES: u64 = 1 << 20;
 
 /// The content and the owner of one and the same regular file.

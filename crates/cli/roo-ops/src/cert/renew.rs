@@ -40,7 +40,7 @@ struct Renewal {
     identity: Description,
     is_operator: bool,
     issued: IssuedCertificate,
-    /// That of the existing PKCS12 file.
+    /// The password of the existing PKCS12 file.
     password: Option<String>,
     /// Who had the old key. If root renews a server's file, the server must still be able to read it.
     owner: Owner,
@@ -182,7 +182,7 @@ fn pkcs12_password(pem: &Path, owner: Owner) -> Result<Option<String>> {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             file => file.with_context(context)?,
         };
-        // Otherwise, the new key would go to somebody who hasn't shown the old one.
+        // The owners must match, or the new key could go to a user who never had the old one.
         ensure!(
             file.owner.user == owner.user,
             "{} has a different owner; remove it, or give both files to the same user",

@@ -1,4 +1,5 @@
-//! `roo cert rotate`. Each step is one change of the registry, and the servers do the rest by themselves. So an
+//! `roo cert rotate`: replaces the ensemble's CA. Each step is one change of the registry (the list
+//! of trusted CAs, hosts and certificates), and the servers do the rest by themselves. So an
 //! interrupted step can be repeated.
 
 use std::collections::BTreeSet;
@@ -173,7 +174,7 @@ async fn begin(
     Ok((registry, text))
 }
 
-/// The clients that the end of the old CA would shut out.
+/// The clients that would be locked out if the old CA were retired now.
 fn clients_behind(
     Report {
         registry,

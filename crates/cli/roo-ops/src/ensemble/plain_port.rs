@@ -102,7 +102,7 @@ impl fmt::Display for PlainPort {
         for it in &self.clients {
             write!(f, "  {} from {}", it.connections, it.address)?;
             for user in &it.users {
-                // Clients choose their `digest` names.
+                // Escape and truncate the name, because clients can choose any `digest` name.
                 write!(f, ", {:.100}", user.escape_debug().to_string())?;
             }
             writeln!(f)?;

@@ -186,8 +186,9 @@ impl Plan {
         self.push_change(path, Change::Delete { version });
     }
 
-    /// Raises the counters of the nodes that exist, for example because an application has created them
-    /// again. Otherwise, it would get numbers that it has already used.
+    /// Raises the versions and sequence counters of the nodes that exist, for example because an
+    /// application has created them again. Otherwise, it would get numbers that it has already
+    /// used.
     fn raise_counters(&mut self, backup: &dyn Source, live: &dyn Source, top: &str) {
         for path in backup.paths(top) {
             let (Some(node), Some(current)) = (backup.entry(&path), live.entry(&path)) else {

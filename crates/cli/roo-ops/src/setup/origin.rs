@@ -1,4 +1,7 @@
 //! What the first host begins with: a new CA or the operator's, and the data of a backup.
+//!
+//! It also builds the first registry: the list of CAs, hosts and client certificates that the
+//! ensemble trusts.
 
 use std::path::PathBuf;
 
@@ -74,7 +77,8 @@ fn read_settings(dir: &HostDir) -> Result<SharedSettings> {
     Ok(settings.shared())
 }
 
-/// Combines the copies of a lost ensemble's registry. They have different ids if there was an earlier disaster.
+/// Combines the copies of a lost ensemble's registry. They have different ids if the ensemble has
+/// been rebuilt from a backup before.
 fn combine(copies: Vec<Registry>) -> Result<Registry> {
     let latest = copies.iter().max_by_key(|it| it.revision).map(|it| &it.id);
     let mut registry = copies
@@ -126,7 +130,7 @@ impl OriginArguments {
             ensemble: self.ensemble.clone(),
             keys: self.keys.clone(),
         };
-        // Going back in time must not undo revocations.
+        // Restoring an earlier point in time must not undo later revocations.
         let latest = match self.when.moment() {
             Moment::Latest => None,
             _ => source

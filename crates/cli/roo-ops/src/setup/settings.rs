@@ -56,7 +56,7 @@ impl HostArguments {
         Ok(pairs)
     }
 
-    /// What makes a server a host of `roo init`.
+    /// The settings that make a server a member of an ensemble of `roo init`.
     pub(super) fn security_lines(&self) -> Lines {
         let (mut lines, dir) = (Lines::default(), self.dir());
         for prefix in ["ssl", "ssl.quorum"] {
@@ -215,7 +215,8 @@ impl HostArguments {
                 .0
                 .get(key)
                 .map(|it| Path::new(it.trim_start_matches("file://")));
-            // The server creates the first two.
+            // The credentials file must exist. The server creates the other paths, so only their
+            // parents must.
             let needed = path.and_then(|it| {
                 if key == "backup.credentialsFile" {
                     Some(it)

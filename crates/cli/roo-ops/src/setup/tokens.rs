@@ -62,7 +62,7 @@ pub(super) struct CreateOptions {
 }
 
 impl CreateOptions {
-    /// For the token of `roo init`.
+    /// The options for the token that `roo init` creates.
     pub(super) fn first(uses: u8, token_file: Option<&Path>) -> Self {
         Self {
             uses,

@@ -295,7 +295,8 @@ impl Settings {
             Failure::usage(format!("{display_path}:{line}: expected {expected}"))
         })?;
         for mut property in properties {
-            // Files beside this one can be copied together with it.
+            // Look for certificates and keys beside this file first, so that they can be moved
+            // together.
             let beside = path.with_file_name(&property.value);
             if matches!(&*property.key, "ca" | "cert" | "key") && beside.is_file() {
                 property.value = beside.display().to_string();

@@ -62,8 +62,9 @@ async fn run_with_lock(
     exit_with(program::exit_code(status))
 }
 
-/// Takes the lock with Curator's names, or with kazoo's if a client with those has got past us. `None` if
-/// the lock is taken, and this may not wait.
+/// Takes the lock with Curator's node names. kazoo ignores those, so if a kazoo client is
+/// contending too, releases the lock and queues again with kazoo's names. `None` if the lock is
+/// taken and `may_wait` is false.
 async fn acquire(
     client: &Client,
     arguments: &ContenderArguments,

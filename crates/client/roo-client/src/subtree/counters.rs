@@ -12,8 +12,8 @@ use crate::error::{ErrorKind, Result};
 use crate::multi::Multi;
 use crate::types::{NodeKind, Version};
 
-/// The most repeated writes for one node: their number for its data, their total size, and their
-/// number for its sequence counter.
+/// Limits on the repeated writes for one node: how many may raise its version, their total size,
+/// and how many may raise its sequence counter.
 const MAX_DATA_WRITES: u32 = 1_000_000;
 const MAX_DATA_BYTES: u64 = 64 << 20;
 const MAX_SEQUENCE_WRITES: i32 = 10_000_000;
@@ -27,7 +27,8 @@ const REPEATED_BYTES: usize = 128 << 10;
 /// The size of an operation or an ACL entry without its strings and data, rounded up.
 const FIXED_BYTES: usize = 64;
 
-/// What no copy keeps, because a transaction gives its own zxid and time to all that it writes.
+/// The warning that copies don't keep zxids and times: a transaction gives its own to all that it
+/// writes.
 const NEW_TIMES: &str = "The nodes get new zxids and times. Times to live begin again, and an application \
                          that removes or sorts nodes by their age sees them as new.";
 

@@ -42,7 +42,8 @@ pub enum Change {
     RaiseSequence { next: i32 },
 }
 
-/// A node's ACL may forbid repeated writes. The warnings say so, and the other nodes must still be restored.
+/// Ignores `NoAuth` from the writes that raise a node's counters. Its ACL may forbid them, and the
+/// other nodes must still be restored. `RestoreSupport::warnings` tells the user.
 fn unless_forbidden(result: Result<()>) -> Result<()> {
     match result {
         Err(error) if *error.kind() == ErrorKind::NoAuth => Ok(()),

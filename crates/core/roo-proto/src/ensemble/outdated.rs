@@ -1,4 +1,4 @@
-//! Recognises a zoo.cfg that a command has made out of date.
+//! Recognises a zoo.cfg whose server list `roo member` has made out of date.
 //!
 //! A server list that differs from the active ensemble is normally a request to change it. After
 //! `roo member`, the unedited files would undo the command. So the new ensemble carries fingerprints

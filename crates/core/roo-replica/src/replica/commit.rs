@@ -2,6 +2,8 @@
 //!
 //! Without an ensemble, a write is committed as soon as it's on disk. In an ensemble, Zab reports
 //! when a quorum has logged it.
+//!
+//! The *read index* is the zxid that a linearizable read must see.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -154,7 +156,8 @@ impl Replica {
         )
     }
 
-    /// Continues the end of a large session, if there is one. Returns false if it has paused.
+    /// Continues to delete the ephemeral nodes of an `EndingSession`, if there is one. Returns
+    /// false if it has paused before the last node.
     #[inline]
     fn continue_ending(
         &mut self,
@@ -304,8 +307,9 @@ impl Replica {
         let logged = crate::peer_message::ensemble_of(&txn);
         let origin = self.serve_up_to(state, &header, &txn, deliveries);
         self.apply(state, header, txn, digest, origin, deliveries);
-        // A clone ignores the reconfigurations that it has inherited. Its clients must not see them
-        // either, or they would move to the original's servers.
+        // A clone (an ensemble started from a copy of another's files) ignores the reconfigurations
+        // in the copied log. Its clients must not see them either, or they would move to the
+        // original's servers.
         if let Some(logged) = logged
             && let Some(own) = self.zab().map(|zab| zab.recorded_ensemble())
             && (proposal.ensemble.is_none() || logged.version < own.version)

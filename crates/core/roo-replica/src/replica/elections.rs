@@ -5,6 +5,9 @@
 //! that survive in the new leader's history are a prefix of the queue, and get their replies as
 //! usual. Once that history has been applied, the others are known to have had no effect, and are
 //! submitted again.
+//!
+//! A *lease* is the time for which a server may keep serving its clients without hearing from a
+//! leader.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

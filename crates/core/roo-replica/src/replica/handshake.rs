@@ -176,7 +176,8 @@ impl Replica {
         server.answer_handshake(handshake, resumed);
     }
 
-    /// The leader keeps this zxid, because every server asks it before it resumes a session.
+    /// Records that a closing connection gets no watch events after `zxid`. A learner passes that
+    /// on to the leader, which tells whichever server resumes the session.
     pub(crate) fn on_watches_ended(&mut self, conn: ConnId, session: SessionId, zxid: Zxid) {
         let server = &mut self.server;
         if server

@@ -1,4 +1,7 @@
 //! The server's roles, the transitions between them, and the execution of Zab's effects.
+//!
+//! A *lease* is the time for which a server may keep serving its clients without hearing from a
+//! leader.
 
 use alloc::sync::Arc;
 

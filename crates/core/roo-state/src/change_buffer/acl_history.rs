@@ -1,4 +1,5 @@
-//! Finds out how the ACL of a path has changed since an entry of the change buffer.
+//! Remembers the ACLs that paths have had since a buffered change, so that the change isn't shown
+//! to a client that has lost its access in the meantime.
 
 use alloc::collections::BTreeMap;
 use core::hash::BuildHasher as _;

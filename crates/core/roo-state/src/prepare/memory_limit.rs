@@ -12,13 +12,15 @@ use crate::cost;
 use crate::quota::usage::Usage;
 use crate::tree::NodeKind;
 
-/// An overwritten value of up to this size is no burden for a running snapshot.
+/// A write of up to this many bytes is only charged for the node's growth, even if a running
+/// snapshot keeps the old data in memory.
 const SMALL_DATA_BYTES: usize = 4096;
 
 /// The most that one transaction may add to a full tree.
 const MAX_COORDINATION_BYTES: u64 = 4096;
 
-/// A value that grows by this much at most is probably a counter, such as the epoch of an elected leader.
+/// A value that grows by at most this many bytes may use the reserve. It's probably a counter that
+/// an application needs for its leader election.
 const COUNTER_GROWTH_BYTES: u64 = 8;
 
 impl Preparer<'_> {
@@ -37,7 +39,8 @@ impl Preparer<'_> {
         let reserve = cost::coordination_reserve(self.rules.max_tree_bytes);
         let limit = match kind {
             NodeKind::Ephemeral(_) => self.limit_for_lock(bytes, reserve),
-            // A container that never gets a child stays, so containers must not take all of it.
+            // A container that never gets a child stays, so containers only get half of the
+            // reserve.
             NodeKind::Container => self.limit_for_lock(bytes, reserve / 2),
             NodeKind::Persistent | NodeKind::Ttl(_) => self.rules.max_tree_bytes,
         };
@@ -77,7 +80,8 @@ impl Preparer<'_> {
         {
             return max;
         }
-        // A tree can be far beyond its limit, for example after a migration. It still gets a few locks.
+        // A tree can be far beyond its limit, for example after a migration. Locks still work
+        // there, as long as its ephemeral, container and TTL nodes fit into the reserve.
         if largest(tree.transient_count()) + self.overlay.growth < reserve {
             return u64::MAX;
         }
@@ -87,7 +91,8 @@ impl Preparer<'_> {
     /// Accounts for a write at `path` that adds `bytes` to the tree's cost, which must stay within
     /// `limit`. Pending writes count too.
     ///
-    /// The last quarter of the memory is closed to tenants that cost more than their quotas stand for.
+    /// Once three quarters of the memory are used, a subtree with a quota can't grow much beyond
+    /// `State::granted_cost`. Otherwise its long names or ACLs could fill the server.
     // Compat: C-134 Apache ZooKeeper grows until it runs out of memory.
     fn reserve(&mut self, path: &str, bytes: u64, limit: u64) -> CheckResult<()> {
         if bytes == 0 {
@@ -105,7 +110,8 @@ impl Preparer<'_> {
             {
                 let applied = tree.find(quota).map_or(0, |top| tree.cost_below(top));
                 let pending = self.overlay.usage.for_quota(quota).cost.unsigned_abs();
-                // A quota may only limit the nodes or only their data, so it gets some more.
+                // Allow some slack, because a quota that limits only the nodes or only the data
+                // grants nothing for the other.
                 if applied + pending + bytes > granted.saturating_add(max / 64) {
                     return Err(ErrorCode::QUOTA_EXCEEDED);
                 }
@@ -130,7 +136,8 @@ impl Preparer<'_> {
             + self.overlay.staged_growth
     }
 
-    /// What replacing a node's data adds. A snapshot that has fallen far behind keeps the old data.
+    /// The cost of replacing a node's data. If a running snapshot is far behind, it keeps the old
+    /// data in memory, so a large value counts in full.
     fn data_growth(&self, old_bytes: usize, new_bytes: usize) -> u64 {
         let is_kept = new_bytes > SMALL_DATA_BYTES
             && self.state.tree.snapshot_backlog()
@@ -139,7 +146,8 @@ impl Preparer<'_> {
     }
 }
 
-/// What giving a node this ACL adds. Its old one may stay, because a pending write can share it.
+/// The cost of giving a node this ACL. The old ACL isn't subtracted, because a pending write may
+/// still share it.
 fn acl_growth(new: &Arc<[Acl]>) -> u64 {
     // `resolve_acl` returns a shared list if the tree has it already, or if it's the open one.
     if Arc::strong_count(new) > 1 {

@@ -234,7 +234,8 @@ impl Feed<'_> {
         };
         let is_readable = may_read(entry.acl) && access.permits(path, PERM_READ);
         let is_discoverable = access.may_discover(&request.path, path);
-        // A reader must learn that its root is gone or closed, which `exists` would tell it, too.
+        // A client must learn that the top of its subtree was deleted or has become unreadable.
+        // That reveals no more than `exists` would.
         let has_event = if has_other_acl {
             (is_discoverable || path == request.path)
                 && (may_read(entry.acl) || may_read(entry.other_acl))

@@ -1,6 +1,8 @@
-//! Who may see a past change. A permission counts if the client had it then and has it now; for a
-//! deleted node, "now" is its last ACL. The client needs it on the node, and must be able to list the
-//! ancestors up to the path that it has named or, if that is gone, up to the nearest one that exists.
+//! Decides whether a client may see a past change, in the change feed or as a replayed watch event.
+//!
+//! The client needs the permission both at the time of the change and now; for a deleted node, its
+//! last ACL counts as the current one. It must also be allowed to list the node's ancestors up to
+//! the path in its request or, if that is gone, up to the nearest one that exists.
 
 use roo_proto::acl::{Id, PERM_READ};
 use roo_proto::ids::Zxid;
@@ -8,7 +10,8 @@ use roo_proto::path;
 
 use crate::state::State;
 
-/// A change with more ancestors to check is only for superusers, because each check reads the path.
+/// Limits the ancestors that are checked, because each check hashes a whole path. Only superusers
+/// see a change that would need more checks.
 const MAX_ANCESTORS: usize = 256;
 
 /// Checks a client's permissions for one buffered change.
@@ -48,8 +51,9 @@ impl PastAccess<'_> {
             .is_some_and(|node| tree.persisted(node).czxid <= self.zxid.0)
     }
 
-    /// Whether `path` is deleted, and any ancestor has been closed to the client since. Its owner can no
-    /// longer protect the node itself, so that hides its data, whichever path the client has named.
+    /// Whether `path` has been deleted, and an ancestor whose ACL has changed since denies the
+    /// client READ. The old data is then hidden: an ancestor's ACL is the only way left to protect
+    /// it.
     pub(super) fn is_closed_since(&mut self, path: &str) -> bool {
         let history = &self.state.change_buffer.acl_history;
         if history.is_empty() || self.has_survived(path) {
@@ -64,7 +68,7 @@ impl PastAccess<'_> {
         })
     }
 
-    /// Whether the client may learn of `path`, if it has named `root`.
+    /// Whether a client that has requested the subtree `root` may learn that `path` existed.
     pub(super) fn may_discover(&mut self, root: &str, mut path: &str) -> bool {
         for _ in 0..MAX_ANCESTORS {
             if path.len() <= root.len() && self.has_survived(path) {

@@ -257,7 +257,8 @@ impl Registration {
                     continue;
                 }
                 if state.change_buffer.is_expired(entry, self.began) {
-                    // Earlier events may be outdated now. There can be some if a clock was set back.
+                    // Drop the events collected so far, because this expired change may have
+                    // superseded them. There only are any if a clock was set back.
                     (self.has_gap, self.missed) = (true, MissedEvents::default());
                 } else {
                     self.missed.add(number, entry.zxid, event, path);
@@ -279,12 +280,14 @@ impl Registration {
         out: &mut Vec<u8>,
     ) {
         for (zxid, mut event, path) in self.missed.take() {
-            // The event also triggers the one-shot watch, and one on data never gets NodeCreated.
+            // The event also triggers the client's one-shot data watch, which never expects
+            // NodeCreated.
             if event == EventType::NodeCreated && self.triggered.has_data_watch(request, &path) {
                 event = EventType::NodeDataChanged;
             }
             self.work += 4 * work_of_change(&path);
-            // If a long replay is sent in parts, a later part has the creation.
+            // Skip a deletion if the node exists again: a later part of the replay reports its
+            // creation.
             if event != EventType::NodeDeleted
                 || super::find_listable(state, reader.ids, &path).is_none()
             {

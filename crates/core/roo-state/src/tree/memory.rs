@@ -20,7 +20,8 @@ impl Tree {
             + self.acls.memory()
     }
 
-    /// The size of all lists of children together. It's part of the cost, so that any list can be sent.
+    /// The total size of all nodes' lists of children, as encoded in replies. The tree's cost
+    /// includes it, so that there is memory to send any list.
     #[must_use]
     pub const fn list_bytes(&self) -> u64 {
         self.name_bytes + 4 * self.live as u64

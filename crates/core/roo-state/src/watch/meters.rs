@@ -109,8 +109,8 @@ impl Meters {
         usages.iter_mut().find(|usage| usage.meter == meter)
     }
 
-    /// Makes `meter` count a watcher's existing and future watches in the subtree whose own meter is
-    /// `subtree`. Once that one counts them, no other takes them over.
+    /// Makes `meter` count a watcher's existing and future watches in a subtree. `subtree` is the
+    /// index of the subtree's own meter; watches that it already counts stay with it.
     pub fn admit(&mut self, watcher: WatcherId, subtree: usize, meter: usize) {
         let is_open = |usage: &&mut SubtreeUsage| {
             usage

@@ -4,6 +4,9 @@
 //! its directory was restored from before the growth, and 2 and 3 have a leader. Its files look the
 //! same in both cases, so it asks the servers of that *pending list* before it votes. Apache
 //! ZooKeeper needs a quorum of the list, too.
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
+//! history.
 
 use alloc::vec::Vec;
 

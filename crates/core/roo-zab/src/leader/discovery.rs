@@ -4,6 +4,10 @@
 //!
 //! Such an acknowledgement (ACKEPOCH) is a *promise* to acknowledge nothing in an earlier epoch. A
 //! *recovering* server may have lost records or forgotten promises; any other is *intact*.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records. A new *timeline* begins when an ensemble continues from a history
+//! that may lack acknowledged writes, as after a restore.
 
 use alloc::vec::Vec;
 
@@ -116,7 +120,8 @@ impl Leader {
             return;
         }
         self.branch = self.find_branch(server);
-        // Clients refuse a server whose zxid is below one that they saw before the restore.
+        // Skip epochs after a restore. Clients may have seen higher zxids before it, and can't
+        // connect to a server that is behind them.
         if self.branch == Some(Branch::Restore) {
             server.skip_epochs_after(server.log.current_epoch);
         }

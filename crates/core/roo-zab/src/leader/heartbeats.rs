@@ -35,8 +35,9 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Must precede the pings of `round`. They are the last ones that can announce a congestion, since
-    /// TCP stops sending if it gets no acknowledgement for two heartbeats.
+    /// Call this before sending the pings of `round`, so that they can tell the learner of a
+    /// congestion. Later pings may be too late: TCP stops sending if it gets no acknowledgement for
+    /// two heartbeats.
     fn on_heartbeat(&mut self, round: u64, now: Time) {
         self.is_congested |= self.silence.has_only_data();
         self.silence.on_own_heartbeat();
@@ -50,7 +51,7 @@ impl FailureDetector {
             let previous_ms = self.rtt_ms.unwrap_or(0);
             let sample = server.now.millis_since(sent);
             self.is_congested &= sample > server.config.heartbeat_timeout_ms;
-            // One long pause says little about the link.
+            // Cap the sample, so that one long pause doesn't inflate the link's timeout.
             let sample = sample.min(server.config.timeout_for_delay_ms(previous_ms));
             self.rtt_ms = Some(sample.max(previous_ms - previous_ms.div_ceil(RTT_DECAY)));
         }

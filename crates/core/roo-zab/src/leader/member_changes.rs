@@ -5,6 +5,9 @@
 //!
 //! A new server gets its vote only when it has caught up. If it isn't connected, it first becomes an
 //! observer: with TLS or Kerberos, the members only accept hosts that the ensemble names.
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
+//! history.
 
 use alloc::format;
 use alloc::string::String;

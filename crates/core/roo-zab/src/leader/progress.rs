@@ -78,7 +78,8 @@ impl LearnerLink {
             && (has_room || !self.has_flow_control())
     }
 
-    /// Asks the link for room when half of the limit is used, so that a fast link never waits.
+    /// Asks to be told when the link's queue is short again. Asking at half of the limit keeps a
+    /// fast link from running out of records.
     fn await_space_if_due(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         let Progress {
             queued_bytes,

@@ -2,6 +2,9 @@
 //!
 //! The learner sends FOLLOWERINFO, receives the epoch in LEADERINFO, persists it, and answers with
 //! ACKEPOCH. That answer is a promise to acknowledge nothing in an earlier epoch.
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
+//! history.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

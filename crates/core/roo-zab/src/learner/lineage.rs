@@ -1,5 +1,8 @@
 //! Compares this server's history with its leader's, before either takes a record from the other.
 //! See "Lineage" in docs/internals/protocol.md.
+//!
+//! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
+//! zxids name the same records.
 
 use alloc::vec::Vec;
 
@@ -22,7 +25,8 @@ impl Learner {
         effects: &mut Vec<Effect>,
     ) -> NextRole {
         (self.leader_lineage, self.leader_commit_mark) = (Some(lineage), commit_mark);
-        // This server would win that election, and undo what the ensemble has committed without it.
+        // If this server lacks the leader's commits, it must give up its own history. Otherwise its
+        // later epoch would win the next election, and undo those commits.
         if self.stage == LearnerStage::AwaitLeaderInfo
             && commit_mark.counter() > 0
             && self.has_branched_before(commit_mark, server)

@@ -4,6 +4,10 @@
 //!
 //! In the opposite order, a crash would leave a server with the latest epoch but without its
 //! history. That server could win the next election, and truncate committed records on the others.
+//!
+//! A new *timeline* begins when an ensemble continues from a history that may lack acknowledged
+//! writes, as after a restore. The *commit mark* is the highest zxid that this server knows to be
+//! committed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -48,9 +52,11 @@ impl Learner {
         }
         let ancestry = self.ancestry(server);
         if ancestry.diverged_after().is_some() {
-            // What this server has seen on the others belongs to the timeline that it's leaving.
+            // The zxids that this server has seen other voters acknowledge belong to the timeline
+            // that it's leaving.
             server.witnessed.clear();
-            // Equal zxids may name different records, and TRUNC would only keep records for a while.
+            // Insist on a snapshot: equal zxids may name different records, and the records that
+            // TRUNC removes are only kept for a while, although these may have been acknowledged.
             if !is_snapshot {
                 self.ask_for_snapshot(CloseReason::LostCommits, server, effects);
                 return NextRole::Stay;

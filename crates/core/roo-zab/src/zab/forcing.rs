@@ -50,7 +50,8 @@ impl Zab {
             if !server.injected_bugs.has(Bug::ForgottenBestHistory) {
                 server.forced_position = order.position;
             }
-            // This evidence of the accepted loss would make other voters recover again.
+            // Forget what the other voters have acknowledged. They would take it as proof that they
+            // have lost data, and start recovering again.
             server.witnessed.clear();
             effects.push(Effect::File(FileEffect::ForceRecovery));
             server.forget_unlogged_ensemble(effects);

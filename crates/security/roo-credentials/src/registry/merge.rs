@@ -1,8 +1,9 @@
 //! Merges two copies of the registry.
 //!
-//! The other copy may be forged: an operator can write the one in the tree, and a server that has missed a
-//! removal still listens to the removed host. So the host that adds an entry signs it, and a revocation closes the
-//! list of that host's entries: one that the revoking copy lacks is neither accepted nor kept.
+//! The other copy may be forged: an operator can write the one in the tree, and a server that has
+//! missed a removal still listens to the removed host. So the host that adds an entry signs it.
+//! Once a host is revoked, only those of its entries count that the revoking copy already had; any
+//! others are rejected or removed.
 
 use std::collections::BTreeMap;
 

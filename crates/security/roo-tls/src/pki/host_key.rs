@@ -46,7 +46,8 @@ impl HostKey {
         Ok(self.0.sign(message)?)
     }
 
-    /// Signs another host's public key. The result is a certificate in PEM, which no CA vouches for.
+    /// Signs another host's public key. The result is an *endorsement*: a certificate in PEM, which
+    /// no CA vouches for.
     pub fn endorse(&self, public_key: &str) -> Result<String, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = distinguished_name("RooKeeper host")?;

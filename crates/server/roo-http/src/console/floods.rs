@@ -1,5 +1,5 @@
-//! Records an event when a host begins to flood this server, and when it stops. All of a host's sessions
-//! count together.
+//! Records an event when a host begins to flood this server (to cause a large share of a high
+//! load), and when it stops. All of a host's sessions count together.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -19,7 +19,8 @@ use super::hot_spots::detect_flood;
 /// The time over which rates are compared, in ms.
 const WINDOW_MS: u64 = 4_000;
 
-/// A flood goes on while it reaches this fraction of the thresholds.
+/// A flood only ends when its load falls below this fraction of the thresholds, so that a load near
+/// a threshold doesn't cause many events.
 const HYSTERESIS: f64 = 0.25;
 
 #[derive(Debug, Default)]

@@ -151,7 +151,8 @@ impl Console {
         })
     }
 
-    /// A recreated queue numbers its items from 0 again, so a new item can have the name of an old one.
+    /// Finds sequential nodes whose names are in use again. A recreated queue numbers its items
+    /// from 0 again, so a new item can have the name of an old one.
     fn displaced_paths(&self, nodes: &Nodes) -> Vec<String> {
         let displaced = nodes.iter().filter(|(path, node)| {
             let tree = &self.shared.state.read().tree;
@@ -331,7 +332,8 @@ impl Console {
         })
     }
 
-    /// Creates those of `nodes` that don't exist. The others keep their data, but not lower counters.
+    /// Creates those of `nodes` that don't exist. The others keep their data, but their counters
+    /// are raised to the old values.
     fn remaining_changes(&self, nodes: &Nodes) -> Vec<(String, Change)> {
         let mut changes = Vec::new();
         for (path, node) in nodes {

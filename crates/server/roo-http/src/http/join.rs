@@ -212,7 +212,8 @@ fn check_address(
     Ok(())
 }
 
-/// A host that can only connect outwards would join, and fail when it has to lead.
+/// Checks that this server can connect to the joining host. Otherwise, a host that can only connect
+/// outwards would join, and fail when it has to lead.
 async fn check_reachable(host: &str, port: u16) -> Result<(), Refusal> {
     let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
     connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map(drop).map_err(|error| refused(format!("it can't reach this host at {host}:{port} ({error}); open that port, or name the host with --host")))

@@ -6,7 +6,7 @@ use roo_store::sim_disk::SimDisk;
 
 use super::*;
 
-/// 2027.
+/// A time in January 2027.
 const NOW_MS: i64 = 1_800_000_000_000;
 
 /// A server's directory that already contains files up to zxid 7 at its first start, at 1,000,000
@@ -76,7 +76,7 @@ fn ensemble(count: usize) -> Ensemble {
     }
 }
 
-/// The parts of a server that matter for its number.
+/// The parts of a server that matter for its cluster id.
 #[derive(Clone, Debug)]
 struct Server {
     own: ClusterId,
@@ -85,7 +85,7 @@ struct Server {
 }
 
 /// What happens in one epoch: which servers take part, which have the epoch on disk when it ends,
-/// which learn the others' numbers again, and which check whether theirs is settled.
+/// which learn the others' cluster ids again, and which check whether theirs is settled.
 type Epoch = (Vec<bool>, Vec<bool>, Vec<bool>, Vec<bool>);
 
 fn play(servers: &mut [Server], all: &Ensemble, epoch: u32, step: &Epoch) {
@@ -139,7 +139,7 @@ fn flags() -> impl Strategy<Value = Vec<bool>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(5000))]
 
-    /// With two settled numbers, servers of one ensemble would refuse each other.
+    /// With two settled cluster ids, servers of one ensemble would refuse each other.
     #[test]
     fn an_ensemble_settles_on_one_identity(
         count in 1_usize..=5,

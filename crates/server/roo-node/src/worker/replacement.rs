@@ -1,5 +1,6 @@
-//! Truncates or replaces this server's history when the leader demands it (TRUNC, SNAP), and decides
-//! whether the old files are deleted or moved aside.
+//! Truncates or replaces this server's history when the leader demands it (TRUNC, SNAP), and
+//! decides whether the old files are deleted or moved aside ([invariant](roo_store::invariants)
+//! *No silent loss*).
 
 use std::sync::Arc;
 
@@ -53,8 +54,8 @@ impl StorageWorker {
             .filter(|it| self.is_unknown_reconfiguration(it, zxid));
         let installed = match received {
             Ok((file, trailer)) => {
-                // Safety of order: Apache's leader names its ensemble only after the snapshot. A server
-                // that had the transaction without knowing the ensemble could lead with the old quorums.
+                // Safety of order: an Apache leader announces its ensemble only after the snapshot,
+                // so store the one that the snapshot contains (invariant *Ensemble first*).
                 if let Some(proposed) = proposed {
                     self.record_ensemble(EnsembleChange::Propose(proposed), host)?;
                 }
@@ -78,9 +79,11 @@ impl StorageWorker {
         })
     }
 
-    /// Whether a snapshot at `zxid` brings the transaction of `ensemble`, which has other voters than
-    /// the files show. With a pending change, any snapshot makes the server recover until it adopts the
-    /// leader's epoch.
+    /// Whether `ensemble`, which was found in the leader's snapshot at `zxid`, is a change of
+    /// voters that this server has neither logged nor stored.
+    ///
+    /// Returns false if another reconfiguration is pending. That's safe, because installing the
+    /// snapshot then marks the server as recovering until it adopts the leader's epoch.
     fn is_unknown_reconfiguration(&self, ensemble: &Ensemble, zxid: Zxid) -> bool {
         let (record, stored) = (
             Zxid(ensemble.version),
@@ -99,8 +102,8 @@ impl StorageWorker {
                 .is_none_or(|it| Zxid(it.version).counter() == 0 && Zxid(it.version) < record)
     }
 
-    /// Writes the leader's snapshot under a temporary name. If clients can change the ensemble, `scanner`
-    /// gets it, too.
+    /// Writes the leader's snapshot under a temporary name. With `reconfigEnabled`, also passes it
+    /// to `scanner`, which looks for the ensemble in `/zookeeper/config`.
     fn receive<H: Host>(
         &self,
         zxid: Zxid,
@@ -117,7 +120,7 @@ impl StorageWorker {
             .as_ref()
             .is_some_and(|it| it.reconfig_enabled);
         let trailer = host.receive_snapshot(source, zxid, |bytes| {
-            // Loading the snapshot reports what is wrong with it.
+            // Ignore the scanner's errors: damage is reported when the snapshot is loaded.
             is_scanning =
                 is_scanning && scanner.scan(bytes).is_ok() && scanner.ensemble().is_none();
             file.write(bytes)
@@ -141,8 +144,8 @@ impl StorageWorker {
             let reason = lost_after.map_or(Reason::Replaced, |_| Reason::Lost);
             self.replaced_files(zxid, reason, host)?
         };
-        // Drop the state before its files, so that the snapshot thread can tell why its file is
-        // missing.
+        // Drop the tree before moving the files. If the snapshot thread then finds its file
+        // missing, it can see that the history was replaced.
         host.drop_state();
         self.store.stage_lineage(lineage);
         if let Some(after) = lost_after {

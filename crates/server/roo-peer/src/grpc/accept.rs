@@ -224,7 +224,8 @@ impl Acceptor {
         let checked = self.check(their_hello, &caller);
         match checked.map(|()| self.check_claim(their_hello)) {
             Ok(Claim::Uncontested) => self.start_stream(their_hello, incoming, credentials),
-            // The caller retries, and by then the probe has usually settled the matter.
+            // The caller retries, and by then the probe has usually shown which process owns the
+            // id.
             Ok(Claim::Contested) => {
                 self.ended.cancel();
                 Err(Status::unavailable(

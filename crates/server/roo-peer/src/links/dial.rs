@@ -87,9 +87,10 @@ async fn keep_dialling(shared: Arc<Shared>, peer: ServerId, member: Arc<MemberDi
         };
         match dialled {
             Ok(connected) => {
-                // Subscribe first: the event may cause a redial at once.
+                // Subscribe first: the `Reachable` event may cause a redial at once.
                 let redial = member.redial.notified();
-                // Before the event, too, or its notifications would be sent on both streams.
+                // Also set `is_open` before that event. Otherwise, the votes that it triggers would
+                // be sent both on this stream and on the one that the peer has dialled.
                 let is_grpc = matches!(connected, ElectionConnection::Grpc(_));
                 is_open.store(is_grpc, Ordering::SeqCst);
                 let took = began.elapsed();

@@ -41,7 +41,8 @@ pub(crate) struct Instances(Mutex<BTreeMap<ServerId, Claimants>>);
 #[derive(Default)]
 struct Claimants {
     streams: Vec<OpenStream>,
-    /// They stay refused while the member is down, or they would replace it at its next restart.
+    /// The processes that were found to be copies of the member. They stay refused while the member
+    /// is down, or they would replace it at its next restart.
     duplicates: VecDeque<InstanceId>,
     is_probing: bool,
 }

@@ -33,8 +33,9 @@ impl DetectedKind {
 #[derive(Default)]
 pub(crate) struct PeerKinds {
     detected: watch::Sender<BTreeMap<ServerId, DetectedKind>>,
-    /// How many times in a row each member has closed an election connection without dialling back,
-    /// as an Apache ZooKeeper server with a larger id would.
+    /// How many times in a row each member has closed an election connection and then failed to
+    /// dial back. An Apache ZooKeeper server with a larger id dials back, so a high count suggests
+    /// that the member isn't one.
     unanswered: Mutex<BTreeMap<ServerId, u32>>,
     /// The Apache ZooKeeper servers whose election connection has ended, and when.
     disconnected_at: Mutex<BTreeMap<ServerId, Instant>>,
@@ -115,7 +116,8 @@ impl PeerKinds {
     }
 
     /// Counts an election connection that a member has closed without dialling back. Returns
-    /// whether that has happened so often that the member is probably no Apache ZooKeeper server.
+    /// whether that has happened so often that the member probably isn't an Apache ZooKeeper
+    /// server.
     pub(crate) fn count_unanswered(&self, member: ServerId) -> bool {
         let mut unanswered = self.unanswered.lock();
         let count = unanswered.entry(member).or_insert(0);

@@ -43,7 +43,7 @@ pub(crate) struct Link {
     queues: [SendQueue; 2],
     /// Whether heartbeats have their own connection.
     separates_heartbeats: AtomicBool,
-    /// Set while an accepted link waits for that connection.
+    /// Set while an accepted link waits for its heartbeat connection.
     pairing_key: Mutex<Option<PairingKey>>,
     /// This server has closed the link: queued messages are still sent, received ones are dropped.
     pub(crate) closing: CancellationToken,

@@ -102,7 +102,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
         if !is_quorum(shared, candidates.iter().copied()) {
             return Err("the other servers that are in sync aren't a quorum");
         }
-        // Apache's servers would hold an election, which this server could win.
+        // After a handover, Apache's servers would hold an election, which this server could win.
         let is_rookeeper = |peer: &ServerId| shared.ensemble.is_rookeeper(*peer);
         if !candidates.iter().all(is_rookeeper) {
             return Err("some voters run Apache ZooKeeper, or this server can't connect to them");

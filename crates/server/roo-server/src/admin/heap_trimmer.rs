@@ -1,9 +1,11 @@
-//! Returns free memory to the system after growth, and often above half of the limit. Deleted nodes and sent
-//! replies leave holes in the heap that larger blocks can't use, and that no budget counts.
+//! Returns free memory to the system (a *trim*): occasionally after the process has grown, and
+//! often while it uses more than half of its memory limit. Deleted nodes and sent replies leave
+//! holes in the heap that larger blocks can't use, and that no budget counts.
 
 use std::time::{Duration, Instant};
 
-/// A burst of large requests can grow the heap by several megabytes in this time.
+/// How often the memory is checked while over half of the limit is used. A burst of large requests
+/// can grow the heap by several megabytes in this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Other threads may wait for the allocator during a trim, so routine ones are this many times as far apart

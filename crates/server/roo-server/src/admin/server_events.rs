@@ -95,7 +95,7 @@ struct SlowPeriod {
 
 impl SlowDisk {
     const SLOW_MS: u64 = 100;
-    /// Shorter periods aren't reported.
+    /// A disk that is slow for less than this time isn't reported.
     const MIN_PERIOD_MS: u64 = 5_000;
     /// A reported period ends after this time with fast syncs, and any period after this time without syncs.
     const RECOVERY_MS: u64 = 2_000;

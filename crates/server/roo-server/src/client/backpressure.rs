@@ -1,4 +1,6 @@
 //! The reasons for which a connection's input has to wait, apart from the limits of tenants.
+//!
+//! A server's *lease* is the time for which it may serve clients without hearing from a leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,8 +20,9 @@ use crate::client::fair_share;
 use crate::client::serving::ServeContext;
 use crate::client::work_budget::REFUSED_READ_WORK;
 
-/// How long a large packet waits in its socket. It's then read anyway, because the connections that have
-/// the memory may never finish theirs. If one of them only waits for a slow disk, the wait begins again.
+/// How long a large packet waits in its socket for memory. It's then read anyway, because the
+/// connections that hold the memory may never finish their packets. If one of them only waits for a
+/// slow disk, the wait begins again.
 const MAX_INPUT_WAIT: Duration = Duration::from_secs(2);
 
 /// A read that takes this long is followed by a pause, of at most [`MAX_PAUSE_MS`].
@@ -189,8 +192,9 @@ impl ServeContext<'_> {
         }
     }
 
-    /// Answers the pings behind a request that waits for a transaction, and removes them from the input.
-    /// Clients recognise the reply by its xid, and would give up without it.
+    /// Answers the pings behind a request that waits for the end of a partly applied transaction,
+    /// and removes them from the input. Clients recognise the reply by its xid, and would give up
+    /// without it.
     pub(super) fn answer_held_pings(&mut self, slot: u32, conn: &mut Connection) {
         // A read index covers the input up to an offset, so no packet may move before that.
         if !matches!(conn.read_index, ReadIndexState::Idle) {

@@ -85,8 +85,8 @@ pub(crate) struct Connection {
     pub has_token: bool,
     /// The use of its certificate, in an ensemble of `roo init`.
     pub certificate_login: Option<Arc<roo_credentials::trust_store::Login>>,
-    /// Whether that must be checked again before the first request. At the TLS handshake, the server may not
-    /// have caught up yet.
+    /// Whether the certificate must be checked again before the first request. At the TLS
+    /// handshake, the server may not have caught up yet.
     pub needs_certificate_check: bool,
     /// Requests that the replica hasn't answered yet, oldest first.
     pub in_flight: VecDeque<Pending>,

@@ -295,7 +295,7 @@ impl Sockets {
         let timeout = if busy {
             Duration::ZERO
         } else if self.scheduler.has_deferred() {
-            // Full turns are paused.
+            // Expensive work is paused after a long read.
             Duration::from_millis(2)
         } else if self.drain.is_some() {
             draining::INTERVAL
@@ -453,7 +453,8 @@ impl Sockets {
         ) else {
             return;
         };
-        // A transaction that is being applied has already caused events.
+        // Report nothing while a transaction is partly applied: the connection may already have got
+        // events beyond `last_zxid`.
         if !state.is_mid_transaction() {
             let key = ConnectionKey {
                 io: self.index,

@@ -209,8 +209,8 @@ impl ServeContext<'_> {
 
     // Compat: C-350 Apache ZooKeeper accepts a handshake as long as any request.
     fn max_packet_bytes(&self, conn: &Connection) -> usize {
-        /// A real handshake has 45 bytes. Connections that never finish a long one must not take
-        /// the memory of clients with a session.
+        /// The size limit for a handshake. A real one has 45 bytes. Connections that never finish a
+        /// long one must not take the memory of clients with a session.
         const MAX_HANDSHAKE_BYTES: usize = 4096;
         if conn.phase == Phase::AwaitHandshake {
             MAX_HANDSHAKE_BYTES.min(self.config.jute_max_buffer)

@@ -9,7 +9,8 @@ use std::rc::Rc;
 use roo_state::acl_table::AclId;
 use roo_state::watch::WatcherId;
 
-/// A batch is full at this size. Watchers whose events differ slightly only need their own copy of one.
+/// A batch is full at this size. Watchers whose events differ slightly only need their own copy of
+/// the batch with the difference.
 const BATCH_BYTES: usize = 32 * 1024;
 
 /// An event's watchers are compared with this many earlier lists.
@@ -31,7 +32,8 @@ struct Delivery {
     events: Vec<Range<usize>>,
 }
 
-/// Events of one transaction, in their order. The ids of ACLs are only valid that long.
+/// Events of one transaction, in their order. The ids of ACLs are only valid during that
+/// transaction.
 #[derive(Default)]
 pub(super) struct EventBatch {
     frames: Vec<u8>,

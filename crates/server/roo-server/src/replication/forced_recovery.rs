@@ -1,9 +1,9 @@
 //! Carries out `roo recover` among running servers; [`roo_zab::forced_recovery`] makes the decisions.
 //!
 //! The command reaches one server, the *coordinator*, through its [`Mailbox`]. That server queries
-//! the others over the peer port. It never sends them the order: it tells them that there is one,
-//! and they dial its address to fetch it. So a caller that merely claims a member's id can't force a
-//! recovery, even if the ensemble has neither a secret nor TLS.
+//! the others over the peer port. It never sends them the order to recover: it tells them that
+//! there is one, and they dial its address to fetch it. So a caller that merely claims a member's
+//! id can't force a recovery, even if the ensemble has neither a secret nor TLS.
 
 pub(crate) mod messages;
 
@@ -83,8 +83,8 @@ fn coordinate(shared: &Shared, accepted: Option<&Answers>) -> Result<Answers, St
         receive(ask(shared, id, ANNOUNCE)) == Some(true)
     };
     *shared.ensemble.accepted_recovery.lock() = encode(&answers);
-    // Without the best server, nothing must change. Whether the others have got the order shows in
-    // the election.
+    // The server with the best history gets the order first. If it doesn't confirm, no other server
+    // gets it. If another one misses the order, the election shows that.
     let has_begun = deliver(order.best);
     for id in answers.servers.keys().copied().map(ServerId) {
         if has_begun && id != order.best && !deliver(id) {

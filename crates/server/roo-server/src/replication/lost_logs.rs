@@ -74,7 +74,8 @@ pub(crate) fn give_up_if_safe(
     let began = Instant::now();
     loop {
         let is_safe = is_quorum_serving(&links, &kinds);
-        // The plan and the lock are those of the directory that a mount would hide.
+        // Fail if a disk has been mounted meanwhile: the start has examined and locked the
+        // directory that the mount now hides.
         if log_dir_id() != first_id {
             return Err(StartError::Store(StoreError::Layout {
                 path: config.data_log_dir.clone(),

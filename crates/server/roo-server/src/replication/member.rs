@@ -26,7 +26,9 @@ use crate::start_error::StartError;
 /// How long a winning vote waits for a better one, in ms. Java waits 200.
 const FINALIZE_WAIT_MS: u64 = 50;
 
-/// The longest pause between two attempts to dial a member, plus time for the handshake, in ms.
+/// How long a server that is a quorum alone waits before it leads, in ms, so that members it
+/// doesn't know of can dial it. This is the longest pause between their attempts, plus time for the
+/// handshake.
 const SOLE_VOTER_WAIT_MS: u64 = roo_peer::BACK_OFF_MAX.as_secs() * 1000 + 250;
 
 /// Minimum time without a leader before a server serves reads, in ms.
@@ -136,7 +138,8 @@ impl Peers {
     }
 }
 
-/// Adds the servers of the pending list to `ensemble`, because an election needs their answers.
+/// Adds the servers of `pending_list` (a configured ensemble that may be newer than the stored one)
+/// to `ensemble`, because an election needs their answers.
 fn with_pending_servers(pending_list: Option<&Ensemble>, ensemble: &Ensemble) -> Ensemble {
     let mut all = ensemble.clone();
     for (id, member) in pending_list.iter().flat_map(|list| &list.members) {

@@ -1,4 +1,6 @@
 //! Runs [`roo_store::salvage`] while damaged logs keep the ensemble from electing a leader.
+//!
+//! A *salvage* rebuilds a damaged log from the records that the members can still read.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -126,7 +126,8 @@ fn run(shared: &Shared, mut watched: Vec<WatchedCertificates>, wake: &Receiver<(
     }
 }
 
-/// Keeps the files in `pki.dir` in line with the registry and this server's address, and renews its certificates.
+/// Keeps the files in `pki.dir` in line with the registry (the CAs and hosts that the ensemble
+/// trusts) and this server's address, and renews its certificates.
 #[derive(Default)]
 struct HostFiles {
     /// What the files are known to reflect.
@@ -179,7 +180,8 @@ impl HostFiles {
         trust
             .stored_revision
             .store(registry.revision, Ordering::SeqCst);
-        // Until another server has sent the latest key, this is repeated.
+        // Record that this host has the latest CA's key. If another server hasn't sent it yet, a
+        // later call tries again.
         if let Some(&latest) = registry.trusted_cas().last()
             && trust.dir.authority(latest).is_ok()
         {

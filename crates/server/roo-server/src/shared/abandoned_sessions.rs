@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use roo_base::caller::network;
 use roo_proto::ids::{SessionId, Time};
 
-/// At the limit, an address is refused if it has more than one in this many of the sessions.
+/// Once the limit is reached, an address gets no new sessions if it has abandoned more than
+/// `limit / SHARES`.
 const SHARES: usize = 256;
 
 const PRUNE_INTERVAL_MS: u64 = 1000;

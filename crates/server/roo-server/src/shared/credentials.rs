@@ -1,5 +1,7 @@
 //! Applies the registry of an ensemble of `roo init` to this server. `roo-http` keeps the copies of the
 //! registry equal, and `certificate_watch` writes its files.
+//!
+//! The registry lists the CAs, hosts and client certificates that the ensemble trusts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,8 +20,8 @@ use rustls::pki_types::CertificateDer;
 use super::Shared;
 use crate::security::auth::add_id;
 
-/// The query for another server's registry. The hash of the own one follows it, and the response is empty if
-/// the two are equal.
+/// The query for another server's registry. The hash of the sender's registry follows it, and the
+/// response is empty if the two are equal.
 pub const REGISTRY_QUERY: &str = "credentials ";
 
 /// The query for the private keys of the trusted CAs. The response is a JSON array.
@@ -81,7 +83,8 @@ pub fn enforce(shared: &Shared, trust: &TrustStore) {
     let ensemble = shared.ensemble.active.lock().clone();
     let state = shared.state.read();
     merge_tree(shared, trust, &state);
-    // A host may only be revoked with the knowledge of all that it has signed.
+    // Only an up-to-date registry may revoke a host: entries that the host has signed and that this
+    // copy lacks would be lost.
     let is_current =
         trust.has_asked_majority.load(Ordering::SeqCst) && state.last_zxid().0 >= ensemble.version;
     drop(state);

@@ -47,7 +47,7 @@ impl Shared {
         for (audience, prefix, items) in &ports {
             let items = items.as_deref().unwrap_or_default();
             issuers.extend(own_issuers(items));
-            // The CAs of `roo init` are in the ensemble's list.
+            // The CAs of `roo init` are listed with the clients' certificates instead.
             let relevant = items.iter().filter(|it| {
                 it.kind != ItemKind::Authority
                     || (!is_managed(it, &config) && is_needed(it, items, &issuers))
@@ -153,7 +153,8 @@ fn describe(
         ItemKind::RevocationList => format!("the revocation list of {subject} in {key}"),
     };
     let (lifetime_ms, remedy) = if item.kind == ItemKind::Leaf && is_managed(item, config) {
-        // The server renews it after half of this time, which is before the notice begins.
+        // The server renews the certificate after half of its lifetime, before the warnings begin.
+        // So a warning means that the renewal has failed.
         let remedy = "the server has failed to renew it: fix the error in its log";
         (ms_between(now, now + config.pki.lifetime), remedy.into())
     } else {

@@ -1,5 +1,8 @@
 //! Limits the large writes that are in progress, and shares that limit fairly among connections.
 //!
+//! A write's *weight* estimates its cost in bytes (see `client::write_weight`). The *window* is the
+//! total weight that may be in progress.
+//!
 //! All writes pass through the same queues, so these decide how long everybody else waits, and how much
 //! memory the other servers need. A write that doesn't fit stays in its connection's input. Waiting
 //! writes are ordered by weighted fair queueing, so a light one overtakes heavy ones, and none starves.
@@ -14,12 +17,12 @@ use parking_lot::Mutex;
 /// The weight that may be in progress while commits are fast: work for some tens of milliseconds.
 const BASE_WINDOW: usize = 1 << 20;
 
-/// The window grows by [`BASE_WINDOW`] for each such time that a commit takes. Otherwise slow disks and
-/// links would lower the throughput.
+/// The window grows by [`BASE_WINDOW`] for each multiple of this duration that a commit takes.
+/// Otherwise slow disks and links would lower the throughput.
 const WINDOW_GROWTH_TIME: Duration = Duration::from_millis(100);
 
-/// The same for a light write that had no other before it. Its time is that of the disks and links alone,
-/// so a larger window doesn't prolong it.
+/// Like `WINDOW_GROWTH_TIME`, for the commit of a light write that had no other write ahead of it.
+/// Such a commit only waits for the disks and links, so a larger window doesn't prolong it.
 const IDLE_GROWTH_TIME: Duration = Duration::from_millis(8);
 
 /// A virtual finishing time, and a number that makes it unique.

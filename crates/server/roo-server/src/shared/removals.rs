@@ -12,7 +12,7 @@ use roo_status::events::Kind;
 
 use super::sampler::shorten_path;
 
-/// The limit for the notes of each state: waiting, and in progress.
+/// The maximum number of finished notes, and also of notes in progress.
 const MAX_NOTES: usize = 1_000;
 
 /// A note has a session's first few nodes, and then one for each further parent.
@@ -22,7 +22,7 @@ const MAX_PATHS: usize = 16;
 /// A run of deletions ends after this pause, in ms.
 const MAX_PAUSE_MS: u64 = 2_000;
 
-/// Smaller recursive deletes are routine.
+/// A recursive delete of fewer nodes than this counts as routine.
 pub(crate) const NOTABLE_NODES: u64 = 10;
 
 /// A run of this many deletions counts even if it has only removed leaves.

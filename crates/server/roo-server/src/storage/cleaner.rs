@@ -132,7 +132,8 @@ impl Cleaner {
         make_room(disk, dir, shared.clock.wall());
         if let Some(purge) = purge {
             let mut is_intact = |file: &SnapshotFile| self.is_intact(file);
-            // Replaced files may be Apache ZooKeeper's, which only an autopurge key gives up.
+            // Files from a replaced history may have been written by Apache ZooKeeper, so only
+            // remove them if the operator has set an autopurge key.
             let replaced = if purge.policy.is_configured {
                 purge_replaced(disk, dir, &mut is_intact)?
             } else {
@@ -203,7 +204,8 @@ impl Cleaner {
         result.is_ok()
     }
 
-    /// A server that has just `removed` files tries with little space, because no more may come.
+    /// Restarts the server if its disk has room again. If files were just `removed`, less room is
+    /// enough, because there may be nothing more to free.
     fn restart_if_space(&self, removed: usize) {
         let bytes = if removed > 0 {
             FREE_BYTES_TO_START
@@ -242,7 +244,7 @@ fn measure(
         exempt_upto: purge.and_then(|it| exemptions(shared, it).upto),
     };
     let mut volumes = Volumes::measure(shared.disk.as_ref(), &shared.dir, plan)?;
-    // The free space doesn't show a user's quota.
+    // The reported free space ignores disk quotas, so test with a write.
     if is_disk_full && !can_write(shared, FREE_BYTES_TO_START) {
         volumes.logs.free = 0;
     }

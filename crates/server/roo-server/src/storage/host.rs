@@ -115,7 +115,8 @@ impl Host for ServerHost {
         let empty = State::new(settings.rules, settings.hash_seed);
         shared.sync_timer.exclude(|| {
             shared.state.replace(empty);
-            // This thread builds the next tree, and may have another heap than the old one's.
+            // Return the old tree's memory to the system. This thread builds the next tree, and may
+            // use another malloc arena, so it couldn't reuse that memory.
             roo_os::memory::release_free_pages();
         });
     }

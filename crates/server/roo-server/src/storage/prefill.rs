@@ -1,5 +1,8 @@
 //! Decides how many zeros to write ahead of the log's records (ADR 0047). The amount follows the recent
 //! traffic, so an idle server writes none.
+//!
+//! Overwriting zeros changes no metadata, so a sync needn't wait for the file system's journal. The
+//! zeros are written in chunks called *steps*.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +12,12 @@ use roo_store::error::StoreError;
 use roo_store::log::record::RECORD_OVERHEAD;
 use roo_store::store::Store;
 
-/// The zeros for a batch save the latency of the journal's writes, so they only pay off if a
-/// typical volume transfers them within that latency. This is its bandwidth.
+/// The bandwidth of a typical volume. Zeros only pay off if writing a batch's worth of them takes
+/// less time than the journal write that they save.
 const BYTES_PER_MICROSECOND: u128 = 96;
 
-/// The range of latencies that matter: batches of 8 KB always cause zeros, and over 192 KB never.
+/// The measured latency is clamped to this range. As a result, zeros are always used for batches of
+/// up to 8 KB, and never for those over 192 KB.
 const MIN_LATENCY: Duration = Duration::from_micros(84);
 const MAX_LATENCY: Duration = Duration::from_millis(2);
 

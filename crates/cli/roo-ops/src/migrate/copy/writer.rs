@@ -305,7 +305,7 @@ impl Copier {
             self.delete(path).await?;
         }
         let Some(copy) = copy.filter(|_| !plan.create) else {
-            // The counter follows after the children.
+            // The sequence counter is raised later, once the children have been copied.
             set_next_sequence(&mut original.stat, 0);
             return self.apply(path, original.into_restore()).await;
         };

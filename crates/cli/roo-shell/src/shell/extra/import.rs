@@ -217,7 +217,8 @@ async fn plan(
                 Change::catch_up(node.view(), old.data.as_deref(), &old.stat).collect();
             let parts = ChangedParts::between(&old.view(), &node.view());
             if parts.data {
-                // Null and empty data count as the same there.
+                // `catch_up` treats null and empty data as equal, so it may also have raised the
+                // version. Leave that to `overwrite`.
                 raises.retain(|it| matches!(it, Change::RaiseSequence { .. }));
                 changes.push(Change::overwrite(data, &node.stat, &old.stat));
             }
@@ -233,7 +234,7 @@ async fn plan(
                 conflict.get_or_insert_with(|| path.clone());
                 changes.clear();
             }
-            // A new ACL may forbid them, so they go first.
+            // Raise the counters first, because a new ACL may forbid those writes.
             changes.splice(..0, raises);
         } else {
             changes.extend(node.into_restore());

@@ -146,7 +146,7 @@ fn data(shell: &Shell, args: &ParsedArguments, base64: &str) -> Result<Option<Ve
 }
 
 fn read_data(file: &str) -> io::Result<Vec<u8>> {
-    /// No server accepts this much, and the file may be endless.
+    /// Stop reading at this size: no server accepts as much, and the file may be endless.
     const MAX_BYTES: u64 = 256 << 20;
     let source: Box<dyn Read> = match file {
         "-" => Box::new(io::stdin()),

@@ -44,7 +44,7 @@ pub(super) fn set_socket_options(stream: &TcpStream, parameters: &Parameters) ->
 /// too few bytes have arrived.
 pub(super) fn is_rookeeper_reply(received: &mut BytesMut) -> Option<bool> {
     match received.first() {
-        // A host of `roo init` has its join port here.
+        // A host of `roo init` uses this port for joins, with TLS, so it answers with an alert.
         Some(&crate::tls::ALERT) => Some(true),
         // A notification begins with its positive length, an `InitialMessage` with a negative
         // version.

@@ -30,8 +30,8 @@ pub(in crate::admin) fn report(context: &mut Context, call: &Call) -> Result<Rep
     Reply::json(&trust.report())
 }
 
-/// Checks that this server's configuration is the argument `file`. With the argument `restart`, reloads that
-/// file, on which `roo server` restarts if it has gained `pki.dir`.
+/// Checks that this server's configuration is the argument `file`. With the argument `restart`,
+/// reloads that file; `roo server` then restarts if the file has gained `pki.dir`.
 pub(in crate::admin) fn adopt(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let (config, file) = (&context.admin.config, call.required("file")?);
     let own = config

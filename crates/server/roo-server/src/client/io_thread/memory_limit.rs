@@ -52,8 +52,8 @@ fn choose(usages: &[Usage]) -> Option<usize> {
         .map(|(index, _)| index)
 }
 
-/// What one of `threads` must free if its connections use `bytes`. Making up for the other threads would
-/// cost it its innocent clients, too.
+/// How much one of `threads` I/O threads must free if its connections use `bytes`. It doesn't make
+/// up for the other threads, because it would then close clients that aren't the cause.
 fn own_excess(memory: &Memory, bytes: usize, threads: usize) -> usize {
     memory
         .excess_bytes()
