@@ -10,7 +10,7 @@ import { chromium } from 'playwright-core';
 import { checkTranslations } from './translations.js';
 
 /** The files in `tests`. They run in this order, in the same browser and with the same ensemble. */
-const AREAS = ['overview', 'tree', 'clients', 'hot', 'backups', 'pages', 'outages', 'login'];
+const AREAS = ['overview', 'tree', 'clients', 'hot', 'backups', 'events', 'pages', 'outages', 'login'];
 const tests = {};
 for (const area of AREAS) Object.assign(tests, (await import(`./tests/${area}.js`)).default);
 

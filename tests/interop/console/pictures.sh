@@ -59,9 +59,9 @@ done
 at 1 create /config/shop/prices '{"currency":"EUR","tea":3.2,"coffee":2.8}' >/dev/null
 at 1 create /config/shop/opening-hours '{"monday":"9-18","saturday":"10-16"}' >/dev/null
 at 1 create /config/shop/banner 'Free delivery until Sunday' >/dev/null
-run 1 member /services/checkout checkout-1 --data 10.0.1.11:8443 -- sleep 1d
-run 2 member /services/checkout checkout-2 --data 10.0.1.12:8443 -- sleep 1d
-run 3 member /services/search search-1 --data 10.0.1.13:9200 -- sleep 1d
+run 1 group /services/checkout checkout-1 --data 10.0.1.11:8443 -- sleep 1d
+run 2 group /services/checkout checkout-2 --data 10.0.1.12:8443 -- sleep 1d
+run 3 group /services/search search-1 --data 10.0.1.13:9200 -- sleep 1d
 run 1 elect /leaders/scheduler --id scheduler-1 -- sleep 1d
 run 2 elect /leaders/scheduler --id scheduler-2 -- sleep 1d
 run 2 lock /locks/reindex --id worker-7 -- sleep 1d

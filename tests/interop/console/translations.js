@@ -7,15 +7,20 @@ import { fileURLToPath } from 'node:url';
 
 const ROOT = process.env.REPOSITORY ?? fileURLToPath(new URL('../../..', import.meta.url));
 const FILES = join(ROOT, 'crates/server/roo-http/files');
-const SOURCES = ['crates/server', 'crates/client/roo-status/src'];
+const SOURCES = ['crates/server', 'crates/client/roo-status/src', 'crates/core/roo-zab/src'];
+/** Every phrase in these files is part of an event, and needs a translation. */
+const EVENT_SOURCES = [
+  'crates/server/roo-http/src/console/floods.rs',
+  'crates/server/roo-server/src/admin/client_events.rs',
+  'crates/server/roo-server/src/admin/server_events.rs',
+  'crates/server/roo-server/src/replication/ensemble_events.rs',
+];
 
 const read = (name) => readFileSync(join(FILES, name), 'utf8');
 const placeholders = (text) => [...new Set(text.match(/\{[a-z]\w*\}/gi))].sort().join();
 
-async function entries(name) {
-  const module = await import(`data:text/javascript,${encodeURIComponent(read(name))}`);
-  return Object.entries(module.default);
-}
+const load = (name) => import(`data:text/javascript,${encodeURIComponent(read(name))}`);
+const entries = async (name) => Object.entries((await load(name)).default);
 
 /** The Rust code that writes the server's sentences, without tests and with continued lines joined. */
 function serverSource() {
@@ -32,6 +37,23 @@ function serverSource() {
 /** The server joins its sentences at placeholders and punctuation, so each piece between them must be in its code. */
 const isWrittenBy = (source, key) => key.split(/\{\w+\}|[:;,] /).every((piece) => source.includes(piece.trim()));
 
+/** Finds events without a translation, and events that the console expects but the server no longer writes. */
+async function eventProblems(source) {
+  const patterns = (await entries('zh-events.js')).map(([key]) => key).join('\n');
+  const phrases = EVENT_SOURCES.flatMap((name) => {
+    const [code] = readFileSync(join(ROOT, name), 'utf8').split('#[cfg(test)]');
+    // `count` inflects its noun, which the patterns skip.
+    const plain = code.replace(/^\s*\/\/.*|\\\n\s*|count\(\w+, ".*"\)/gm, '');
+    return [...plain.matchAll(/"([^"]*)"/g)].map(([, text]) => text).filter((text) => text.includes(' '));
+  });
+  const untranslated = phrases.filter((text) => text.split(/\{.*?\}/).some((piece) => !patterns.includes(piece)));
+  const gone = Object.values((await load('incidents.js')).BEGINNINGS).filter((text) => !isWrittenBy(source, text));
+  return [
+    ...untranslated.map((text) => `zh-events.js: no translation: ${text}`),
+    ...gone.map((text) => `incidents.js: the server no longer writes: ${text}`),
+  ];
+}
+
 export async function checkTranslations() {
   const scripts = readdirSync(FILES).filter((name) => name.endsWith('.js') && name !== 'i18n.js');
   const problems = [];
@@ -47,7 +69,7 @@ export async function checkTranslations() {
   for (const name of scripts.filter((name) => name.startsWith('zh-'))) {
     for (const [key, text] of await entries(name)) {
       if (placeholders(key) !== placeholders(text)) problems.push(`${name}: other placeholders: ${key}`);
-      if (name === 'zh-server.js') {
+      if (name === 'zh-server.js' || name === 'zh-events.js') {
         if (!isWrittenBy(source, key)) problems.push(`${name}: the server no longer writes: ${key}`);
         continue;
       }
@@ -57,6 +79,7 @@ export async function checkTranslations() {
     }
   }
   for (const key of used) if (!translated.has(key)) problems.push(`no translation: ${key}`);
+  problems.push(...(await eventProblems(source)));
   assert(problems.length === 0, `\n${problems.join('\n')}`);
 }
 

@@ -24,7 +24,15 @@ const SERVICE: &str = "rookeeper";
 
 pub(crate) fn init(mut arguments: InitArguments, out: &mut Output) -> Result<()> {
     prepare_process(&arguments.host)?;
+    let dir = arguments.host.dir();
+    let is_new = !dir.is_complete() && arguments.host.adopt.is_none();
     setup::init(&mut arguments)?;
+    if is_new && !out.is_json() {
+        terminal::print(format_args!(
+            "Created server 1 of a new ensemble. Its configuration, credentials and data are in {}.",
+            dir.0.display()
+        ))?;
+    }
     start(&arguments.host, arguments.token_file, out)
 }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use roo_credentials::host_dir::{HOST_KEY, HostDir};
+use roo_credentials::host_dir::{HOST_KEY, HostDir, PENDING_FILE};
 use roo_credentials::join::{JoinRequest, Token};
 use roo_credentials::peer_secret::Secret;
 use roo_proto::ensemble::Ensemble;
@@ -43,7 +43,6 @@ use self::files::FIRST_OPTIONS;
 use crate::ensemble::members;
 use crate::servers::FourLetterClient;
 
-const PENDING_FILE: &str = "pending.json";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The options that `roo init` and `roo join` share. Later runs may only repeat them.
@@ -153,7 +152,7 @@ impl Pending {
                 )
             } else {
                 format!(
-                    "This server is adopted. Go on with {}.",
+                    "This server is adopted. Continue with {}.",
                     roo_units::server_list(&remaining)
                 )
             };
@@ -165,7 +164,7 @@ impl Pending {
             servers.lines().count(),
         );
         let advice = if count < 3 {
-            " It needs three to survive a failure."
+            " It needs 3 to tolerate a failure."
         } else {
             ""
         };

@@ -30,12 +30,14 @@ pub const CA_KEY: &str = "ca-key.pem";
 pub const REGISTRY: &str = "credentials";
 /// The key by which the ensemble knows this host.
 pub const HOST_KEY: &str = "host-key.pem";
-/// That key, and the server's certificate.
+/// The host's key, and the server's certificate.
 pub const SERVER: &str = "server.pem";
-/// That key, and the certificate with which `roo` logs in on this host.
+/// The host's key, and the certificate with which `roo` logs in on this host.
 pub const OPERATOR: &str = "operator.pem";
 /// In a directory from `roo cert save`: the ensemble's [`crate::join::SharedSettings`].
 pub const SAVED_SETTINGS: &str = "settings.json";
+/// The steps that `roo init` or `roo join` still has to take once the server runs.
+pub const PENDING_FILE: &str = "pending.json";
 /// The shared secret between servers.
 pub const SECRET: &str = "roo.secret";
 /// On a host, `roo` logs in as `CN=operator@HOST`.
@@ -239,7 +241,8 @@ impl HostDir {
         };
         self.write_if_changed(HOST_KEY, &key.to_pem())?;
         let authority = self.authority(ca)?;
-        // Beginning with the CA keeps a certificate valid even if this host's clock is ahead.
+        // The validity begins when the CA's does, so the certificate works even if this host's
+        // clock is ahead.
         let from = describe(authority.certificate())
             .map_err(io::Error::other)?
             .valid

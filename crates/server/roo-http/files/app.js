@@ -5,10 +5,12 @@ import { backupsPage } from './backups.js';
 import { clientsPage } from './clients.js';
 import { h, show } from './dom.js';
 import { ensemblePage } from './ensemble.js';
+import { eventsPage } from './events.js';
 import { hotPage } from './hot.js';
 import { fromServer, language, t } from './i18n.js';
 import { locksPage, systemsPage } from './locks.js';
 import { loginForm } from './login.js';
+import { serverPage } from './member.js';
 import { calm, confirm, explain, note, toast } from './parts.js';
 import { Events, get, post, session } from './server.js';
 import { treePage } from './tree.js';
@@ -23,7 +25,10 @@ const PAGES = [
   ['systems', t('Systems'), systemsPage, 'M3 3h4v4H3zM9 3h4v4H9zM3 9h4v4H3zM9 9h4v4H9z', true],
   ['hot', t('Hot spots'), hotPage, 'M3 13.5V9M6.5 13.5V3M10 13.5V6.5M13.5 13.5v-3', true],
   ['backups', t('Backups'), backupsPage, 'M3 8a5 5 0 1 0 1.5-3.5L3 6M3 3v3h3M8 5.5V8l2 1.5'],
+  ['events', t('Events'), eventsPage, 'M3 4h.01M3 8h.01M3 12h.01M6 4h7.5M6 8h7.5M6 12h7.5'],
 ];
+/** The page of a server isn't in the navigation. */
+const ROUTES = [...PAGES, ['server', null, serverPage]];
 const THEMES = { '': t('Theme: auto'), light: t('Theme: light'), dark: t('Theme: dark') };
 /** A busy node may change far more often than anybody can read. */
 const FASTEST_MS = 1000;
@@ -102,7 +107,7 @@ function navigate() {
   if (!app.me) return;
   wantsLogin = false;
   const to = route();
-  const entry = PAGES.find(([name]) => name === to.name) ?? PAGES[0];
+  const entry = ROUTES.find(([name]) => name === to.name) ?? PAGES[0];
   const isOther = pageName !== entry[0];
   pageName = entry[0];
   if (!pages.has(pageName)) pages.set(pageName, entry[2](app));
@@ -367,7 +372,7 @@ function openHelp() {
   const keys = [
     ['g', t('Go to a path')],
     ['/', t('Filter the list')],
-    ['1 – 6', t('Open a page')],
+    [`1 – ${PAGES.length}`, t('Open a page')],
     ['↑ ↓', t('Move through the tree')],
     ['← →', t('Collapse or expand a node')],
     ['Esc', t('Close a dialog')],

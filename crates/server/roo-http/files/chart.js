@@ -5,6 +5,8 @@ import { t } from './i18n.js';
 import { clockTime, shortTime } from './words.js';
 
 const MINUTE = 60_000;
+/** The possible distances between the labels of the time axis. */
+const TICKS_MS = [10_000, 30_000, ...[1, 2, 5, 10, 15, 30, 60, 120, 180, 360].map((minutes) => minutes * MINUTE)];
 /** A server takes its samples a moment after another one, so its last points may still be missing. */
 const LATE_POINTS = 2;
 
@@ -42,17 +44,21 @@ function path(values, top) {
  * The time axis that all charts of a page share. `pointer` is the `{ at, chart }` that the user points at, and
  * `onPoint` changes it.
  */
-export function timeline({ endAt, intervalMs, rangeMs, tickMs, elections, pointer, onPoint }) {
-  const last = Math.round(rangeMs / intervalMs);
+export function timeline({ endAt, intervalMs, spanMs, elections, pointer, onPoint }) {
+  const last = Math.round(spanMs / intervalMs);
   const startAt = endAt - last * intervalMs;
+  // Labels with seconds are wider, so fewer of them fit.
+  const tickMs = TICKS_MS.find((ms) => spanMs <= ms * (ms < MINUTE ? 3 : 4));
   const indexOf = (at) => Math.min(last, Math.max(0, Math.round((at - startAt) / intervalMs)));
   return {
     startAt,
     endAt,
     tickMs,
+    labelOf: (at) => (tickMs < MINUTE ? clockTime(at) : clockTime(at).slice(0, 5)),
     last,
     indexOf,
-    elections: elections.filter(({ at }) => at >= startAt),
+    // A sample covers the interval before it.
+    elections: elections.filter(({ at }) => at >= startAt - intervalMs),
     index: pointer && indexOf(pointer.at),
     chart: pointer?.chart,
     timeOf: (index) => startAt + index * intervalMs,
@@ -77,7 +83,7 @@ export function chart(time, { title, help, format, label = format, lines: given 
   const valueOf = ({ values }) =>
     index < time.last ? values[index] : (values.slice(-LATE_POINTS).findLast((value) => value !== null) ?? null);
   const shown = lines.map((line) => ({ ...line, text: valueOf(line) === null ? '–' : format(valueOf(line)) }));
-  const share = (at) => Math.min(1, (at - time.startAt) / (time.endAt - time.startAt));
+  const share = (at) => Math.min(1, Math.max(0, at - time.startAt) / (time.endAt - time.startAt));
   // An election is hard to hit exactly.
   const elections = time.elections.filter(({ at }) => Math.abs(time.indexOf(at) - index) <= time.last / 60);
   const spoken = [shortTime(time.timeOf(index)), ...shown.map(({ name, text }) => `${name}: ${text}`)];
@@ -98,7 +104,7 @@ export function chart(time, { title, help, format, label = format, lines: given 
       },
       ticks.map((value) => h.span({ class: 'value-tick', vars: { y: value / top } }, h.span(label(value)))),
       timeTicks(time).map((at) =>
-        h.span({ class: 'time-tick', vars: { x: share(at) } }, h.span(clockTime(at).slice(0, 5))),
+        h.span({ class: 'time-tick', vars: { x: share(at) } }, h.span(time.labelOf(at))),
       ),
       time.elections.map(({ at }) => h.span({ class: 'election', vars: { x: share(at) } })),
       h.svg(

@@ -1,20 +1,18 @@
 // The first page: is the ensemble healthy, what is wrong, and may I restart a server?
 
-import { chart, series, timeline } from './chart.js';
+import { series } from './chart.js';
 import { h } from './dom.js';
+import { SEVERITIES } from './events.js';
 import { floodNotes } from './hot.js';
-import { fromServer, language, SENTENCE_GAP, t } from './i18n.js';
-import { command, empty, heading, loaded, note, when } from './parts.js';
-import { get, Loaded } from './server.js';
-import { bytes, clock, duration, now, number, reachable, shortTime, visible } from './words.js';
+import { fromServer, SENTENCE_GAP, t } from './i18n.js';
+import { metrics, MILLIS } from './metrics.js';
+import { command, heading, note } from './parts.js';
+import { bytes, clock, duration, now, number, reachable, serverLink, visible } from './words.js';
 
-const MINUTE = 60_000;
-const HOUR = 60 * MINUTE;
-const DAY = 24 * HOUR;
+const DAY = 24 * 60 * 60_000;
 const OLD_MS = 10_000;
 /** The servers aren’t asked at the same moment, so a few changes say nothing. */
 const FEW_CHANGES = 100;
-const FEW_EVENTS = 12;
 const ROLES = {
   leader: t('Leader'),
   follower: t('Follower'),
@@ -25,67 +23,20 @@ const ROLES = {
   'read-only': t('Read-only'),
   unreachable: t('Unreachable'),
 };
-const SEVERITIES = { error: t('Error'), warning: t('Warning'), note: t('Note') };
-/** The time ranges of the charts. The first one is the default. */
-const RANGES = [
-  { name: '15m', rangeMs: 15 * MINUTE, tickMs: 5 * MINUTE, period: 'hour' },
-  { name: '1h', rangeMs: HOUR, tickMs: 15 * MINUTE, period: 'hour' },
-  { name: '6h', rangeMs: 6 * HOUR, tickMs: 2 * HOUR, period: 'day' },
-  { name: '24h', rangeMs: DAY, tickMs: 6 * HOUR, period: 'day' },
-];
-
-const compact = new Intl.NumberFormat(language, { notation: 'compact', maximumSignificantDigits: 3 }).format;
-const millis = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
-const COUNT = { format: number, label: compact };
-/** Servers measure whole milliseconds. */
-const MILLIS = { format: (ms) => (ms === 0 ? '<1 ms' : millis(ms)), label: (ms) => (ms === 0 ? '0' : millis(ms)) };
-const BYTES = { format: bytes, label: (value) => (value === 0 ? '0' : bytes(value)) };
-/** `isShared` marks what is replicated, and therefore has a single line. */
-const CHARTS = [
-  { key: 'reads', title: t('Reads'), help: t('per second'), ...COUNT },
-  { key: 'writes', title: t('Writes'), help: t('per second'), ...COUNT },
-  { key: 'p99_ms', title: t('Request latency'), help: t('99th percentile'), ...MILLIS },
-  { key: 'connections', title: t('Connections'), ...COUNT },
-  { key: 'watches', title: t('Watches'), ...COUNT },
-  { key: 'sync_ms', title: t('Disk sync'), help: t('99th percentile'), ...MILLIS },
-  { key: 'sessions', title: t('Sessions'), isShared: true, ...COUNT },
-  { key: 'nodes', title: t('Nodes'), isShared: true, ...COUNT },
-  { key: 'memory_bytes', title: t('Memory'), help: t('resident'), ...BYTES },
-];
 
 export function ensemblePage(app) {
-  const charts = { hour: new Loaded(app.render), day: new Loaded(app.render) };
-  const log = new Loaded(app.render);
-  let [range] = RANGES;
-  let pointer = null;
-  let isLong = false;
-  const onPoint = (value) => {
-    pointer = value;
-    app.render();
-  };
-  const loadCharts = () => charts[range.period].load(() => get('charts', { period: range.period }));
-  const loadLog = () => log.load(() => get('log'));
-  const refresh = () => Promise.all([loadCharts(), loadLog()]);
-
+  const charts = metrics(app);
   return {
     title: () => t('Ensemble'),
     open(route) {
-      range = RANGES.find(({ name }) => name === route.query.get('range')) ?? RANGES[0];
-      pointer = null;
-      return refresh();
+      charts.open(route);
+      return charts.load();
     },
-    refresh,
+    refresh: charts.load,
     every: 10_000,
     view() {
       const facts = app.ensemble;
-      if (!facts) {
-        return [
-          heading(t('Ensemble')),
-          app.events.lostAt
-            ? note('error', t('The server is unreachable. This page will update as soon as it responds.'))
-            : h.div({ class: 'waiting', role: 'status' }, h.span({ class: 'unseen' }, t('Loading'))),
-        ];
-      }
+      if (!facts) return [heading(t('Ensemble')), waitingFor(app)];
       const { servers, findings } = facts;
       const isLost = app.events.lostAt !== null;
       const lastStatus = t('Last status: {status}', { status: fromServer(facts.sentence) });
@@ -95,77 +46,20 @@ export function ensemblePage(app) {
         findingList(findings),
         facts.hidden_problems > 0 && loginNote(app, facts.hidden_problems),
         !isLost && floodNotes(facts.floods),
-        serverTable(isLost ? servers.map((one) => ({ ...one, restart: null })) : servers, findings, app.me.server.id),
+        serverTable(app, servers),
         settingsTable(facts.settings),
         clockNote(),
-        chartSection(servers),
-        h.section(
-          h.h2(t('Events')),
-          loaded(log, loadLog, ({ events }) => eventList(events)),
-        ),
+        charts.view(),
       ];
     },
   };
+}
 
-  function chartSection(servers) {
-    const choose = (chosen) => {
-      range = chosen;
-      app.replaceQuery({ range: range !== RANGES[0] && range.name });
-      loadCharts();
-    };
-    const tab = (one) =>
-      h.button(
-        { type: 'button', 'aria-pressed': String(one === range), onclick: () => choose(one) },
-        duration(one.rangeMs),
-      );
-    return h.section(
-      { class: 'charts' },
-      h.div(
-        { class: 'section-head' },
-        h.h2(t('Metrics')),
-        h.div({ class: 'tabs', role: 'group', 'aria-label': t('Time range') }, RANGES.map(tab)),
-        servers.length > 1 && h.span({ class: 'election-key muted' }, t('Leader election')),
-      ),
-      loaded(charts[range.period], loadCharts, (value) => {
-        const { end_at: endAt, interval_ms: intervalMs, elections } = value;
-        const time = timeline({ ...range, endAt, intervalMs, elections, pointer, onPoint });
-        const one = (kind) => chart(time, { ...kind, lines: linesOf(kind, value.servers, servers) });
-        return h.div({ class: 'grid' }, CHARTS.map(one));
-      }),
-    );
-  }
-
-  function eventList(events) {
-    if (events.length === 0)
-      return empty(t('No events'), t('Elections, lost servers, warnings and errors of all servers appear here.'));
-    const shown = isLong ? events : events.slice(0, FEW_EVENTS);
-    const more = () => {
-      isLong = true;
-      app.render();
-    };
-    return [
-      h.ol(
-        { class: 'events' },
-        shown.map((event) =>
-          h.li(
-            { class: event.level },
-            when(event.at, shortTime(event.at)),
-            h.span({ class: 'muted' }, event.server == null ? '' : t('Server {id}', { id: event.server })),
-            h.span(
-              event.level !== 'info' && [h.strong(SEVERITIES[event.level]), ' '],
-              visible(fromServer(event.text)),
-              event.paths && visible(`: ${event.paths.join(', ')}`),
-            ),
-          ),
-        ),
-      ),
-      shown.length < events.length &&
-        h.button(
-          { type: 'button', class: 'quiet', onclick: more },
-          t('Show {count} earlier event|Show {count} earlier events', { count: events.length - shown.length }),
-        ),
-    ];
-  }
+/** What a page shows until the ensemble's state has arrived. */
+export function waitingFor(app) {
+  return app.events.lostAt
+    ? note('error', t('The server is unreachable. This page will update as soon as it responds.'))
+    : h.div({ class: 'waiting', role: 'status' }, h.span({ class: 'unseen' }, t('Loading')));
 }
 
 const isProblem = ({ severity }) => severity !== 'note';
@@ -195,7 +89,7 @@ function sentenceOf(english) {
 }
 
 /** What `roo doctor` reports. Notes need no action, so they're collapsed. */
-function findingList(findings) {
+export function findingList(findings) {
   const item = ({ severity, problems, why, advice }) =>
     h.li(
       { class: severity },
@@ -218,7 +112,7 @@ function findingList(findings) {
   );
 }
 
-function settingsTable({ servers, values }) {
+export function settingsTable({ servers, values }) {
   const rows = Object.entries(values);
   const names = servers.map((id) => t('Server {id}', { id }));
   const valueCell = (value, index) =>
@@ -254,10 +148,16 @@ function clockNote() {
   );
 }
 
-function serverTable(servers, findings, own) {
+export function serverTable(app, shown) {
+  const { servers, findings } = app.ensemble;
   const hasCertificates = servers.some((server) => server.certificate_expires_at);
   const figure = (text, title) => h.th({ class: 'number', title }, text);
   const problemsOf = ({ name }) => findings.filter((one) => isProblem(one) && one.servers.includes(name));
+  const row = (server) => {
+    const restart = app.events.lostAt === null ? server.restart : null;
+    const index = servers.indexOf(server);
+    return serverRow({ ...server, restart }, index, problemsOf(server), hasCertificates, app.me.server.id);
+  };
   return h.div(
     { class: 'scroll' },
     h.table(
@@ -275,7 +175,7 @@ function serverTable(servers, findings, own) {
           figure(t('Uptime')),
         ),
       ),
-      h.tbody(servers.map((server, index) => serverRow(server, index, problemsOf(server), hasCertificates, own))),
+      h.tbody(shown.map(row)),
     ),
   );
 }
@@ -299,7 +199,7 @@ function serverRow(server, index, problems, hasCertificates, own) {
         { class: 'server' },
         server.id !== null && h.span({ class: `swatch ${series(index)}` }, server.id),
         h.div(
-          h.bdi(visible(reachable(server.address) ?? t('Unknown address'))),
+          h.a({ href: serverLink(server.id) }, h.bdi(visible(reachable(server.address) ?? t('Unknown address')))),
           name && h.small(name, server.id !== null && server.id === own && [' · ', t('this console')]),
           problems.length > 0 &&
             h.small({ class: problems[0].severity }, t('{count} problem|{count} problems', { count: problems.length })),
@@ -345,20 +245,4 @@ function restartAnswer(restart, isRunning) {
   if (!restart || !isRunning) return h.span({ class: 'muted' }, isRunning ? t('Unknown') : '–');
   const [isSafe, reason] = RESTART[restart];
   return [h.strong({ class: isSafe ? 'yes' : 'no' }, isSafe ? t('Yes') : t('No')), h.small(reason)];
-}
-
-function linesOf({ key, isShared }, recorded, servers) {
-  if (isShared) {
-    // The median ignores a server that lags.
-    const median = (_, index) => {
-      const known = recorded.map((one) => one[key][index]).filter((value) => value !== null);
-      return known.sort((a, b) => a - b)[known.length >> 1] ?? null;
-    };
-    return [{ name: t('Ensemble'), series: 'series-all', values: recorded[0][key].map(median) }];
-  }
-  return recorded.map(({ id, [key]: values }) => {
-    const index = servers.findIndex((server) => server.id === id);
-    const name = id === null ? t('Server') : t('Server {id}', { id });
-    return { name, short: id === null ? name : `#${id}`, series: series(index < 0 ? 5 : index), values };
-  });
 }

@@ -1,6 +1,7 @@
 // English and Chinese. The English text is the key of its translation.
 
 import common from './zh-common.js';
+import events from './zh-events.js';
 import hot from './zh-hot.js';
 import overview from './zh-overview.js';
 import server from './zh-server.js';
@@ -40,17 +41,18 @@ export const SENTENCE_GAP = isChinese ? '' : ' ';
 
 /** Findings quote logs, and so clients. These limits bound the work of matching. */
 const LONGEST_SENTENCE = 1000;
-const DEEPEST_NESTING = 3;
-const SERVERS = String.raw`(?:each of )?servers? [^\s,]+?(?:, [^\s,]+?)*(?: and [^\s,]+?)?`;
+const DEEPEST_NESTING = 5;
+const SERVERS = String.raw`servers? [^\s,]+?(?:, [^\s,]+?)*(?: and [^\s,]+?)?`;
 
 function placeholderSource(name) {
   if (name === '_') return String.raw`\S+`;
   if (name.startsWith('servers')) return `(?<${name}>${SERVERS})`;
+  if (name === 'client') return String.raw`(?<client>\S+(?: \(.+?\))?)`;
   return name === 'text' ? '(?<text>.+?)' : String.raw`(?<${name}>\S+)`;
 }
 
 /** The server's sentences as regular expressions, each with its translation. */
-const patterns = Object.entries(isChinese ? server : {}).map(([english, chinese]) => {
+const patterns = Object.entries(isChinese ? { ...server, ...events } : {}).map(([english, chinese]) => {
   const escape = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
   const parts = english.split(PLACEHOLDER).map((part, index) => (index % 2 === 0 ? escape : placeholderSource)(part));
   return [new RegExp(`^${parts.join('')}$`), chinese];
@@ -60,7 +62,7 @@ function translatePhrase(text, depth) {
   if (depth > DEEPEST_NESTING || text.length > LONGEST_SENTENCE) return text;
   if (new RegExp(`^${SERVERS}$`).test(text))
     return `服务器 ${text
-      .replace(/^(each of )?servers? /, '')
+      .replace(/^servers? /, '')
       .replaceAll(', ', '、')
       .replace(' and ', ' 和 ')}`;
   const [pattern, chinese] = patterns.find(([pattern]) => pattern.test(text)) ?? [];
@@ -86,4 +88,14 @@ export function fromServer(text) {
     .map(translate)
     .join(' ')
     .replaceAll('。 ', '。');
+}
+
+/** Translates an event, or returns `null` if no pattern matches. The `name=value` fields of a log line are kept. */
+export function fromEvent(text) {
+  if (!isChinese) return text;
+  for (const message of [text, text.replace(/ [a-z_]+=.*/, '')]) {
+    const chinese = translatePhrase(message, 0);
+    if (chinese !== message) return chinese + text.slice(message.length);
+  }
+  return null;
 }

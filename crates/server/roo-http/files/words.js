@@ -101,6 +101,10 @@ export function treeLink(path) {
   return `#/tree/${path.split('/').slice(1).map(encodeURIComponent).join('/')}`;
 }
 
+/** A standalone server's id is `null`. */
+export const serverName = (id) => (id === null ? t('Server') : t('Server {id}', { id }));
+export const serverLink = (id) => `#/server/${id ?? ''}`;
+
 /** Quotes a word for a shell, if it needs that. */
 export function quote(word) {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;

@@ -1,4 +1,4 @@
-// Chinese texts of the first page, the charts and the backups.
+// Chinese texts of the first page, the servers' pages, the charts, the events and the backups.
 
 export default {
   Follower: 'Follower',
@@ -35,7 +35,14 @@ export default {
   'Elections, lost servers, warnings and errors of all servers appear here.':
     '这里会显示所有服务器的选举、失联、警告和错误。',
   'Server {id}': '服务器 {id}',
-  'Show {count} earlier event|Show {count} earlier events': '显示更早的 {count} 个事件',
+  'Server {id}: {text}': '服务器 {id}：{text}',
+  'Newest first. Open an entry to see what each server reported.': '最新的在前。展开条目可查看各服务器的记录。',
+  'a message in the log; open this entry to read it': '日志中有一条消息，展开可查看原文',
+  '{count} events': '{count} 个事件',
+  'All servers': '所有服务器',
+  'The ensemble has no such server': '集群中没有这台服务器',
+  'Not enough samples for charts. A RooKeeper server takes one every ten seconds.':
+    '采样不足，无法绘制图表。RooKeeper 服务器每十秒采样一次。',
   '{count} problem needs attention.|{count} problems need attention.': '有 {count} 个问题需要处理。',
   '{count} client session.|{count} client sessions.': '{count} 个客户端会话。',
   'Why it matters': '影响',

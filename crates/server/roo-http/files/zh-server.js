@@ -76,7 +76,7 @@ export default {
   '{servers} serves reads only, because its disk is full': '{servers} 的磁盘已满，只能处理读请求',
   "it can't accept writes": '它无法接受写入',
   'free up disk space; the server then accepts writes again automatically': '释放磁盘空间；之后服务器会自动恢复写入',
-  "{servers} can't join the ensemble, because its disk is full": '{servers} 的磁盘已满，无法加入集群',
+  "{servers} can't join the ensemble: the disk is full": '{servers} 的磁盘已满，无法加入集群',
   'free up disk space; the server then rejoins automatically': '释放磁盘空间；之后服务器会自动重新加入',
   '{text}; it cannot reach {servers}': '{text}；它无法连接{servers}',
   '{servers} has no data, so it waits for a leader or for all other voters':
@@ -105,8 +105,8 @@ export default {
     '{servers} 不是集群成员：它只是 Observer、已被移除或尚未添加',
   'stop it if it was removed, and add it if it should vote':
     '如果它已被移除，请将其停止；如果它应参与投票，请将其添加到集群',
-  '{servers} and server {id} cannot connect: {text}': '{servers} 与服务器 {id} 无法建立连接：{text}',
-  '{servers} and an unknown server cannot connect: {text}': '{servers} 与一台未知服务器无法建立连接：{text}',
+  "{servers} can't connect to server {id}: {text}": '{servers} 与服务器 {id} 无法建立连接：{text}',
+  "{servers} can't accept a connection from an unknown server: {text}": '{servers} 与一台未知服务器无法建立连接：{text}',
   'fix the error above; new certificates are reloaded automatically, other settings need a restart':
     '修复上述错误；新证书会自动加载，其他配置需要重启才能生效',
   "{servers} can't reach server {id}": '{servers} 无法连接服务器 {id}',
@@ -184,7 +184,7 @@ export default {
     '查看该服务器的日志；在确定哪份数据正确之前，保留其数据目录',
   'epoch {epoch} began a new timeline after zxid {zxid}, because {text}':
     'epoch {epoch} 在 zxid {zxid} 之后开始了新的时间线，因为{text}',
-  'the quorum needed an empty server': '法定人数需要一台没有数据的服务器',
+  'the election needed the vote of a server without data': '法定人数需要一台没有数据的服务器',
   'a member ran as a standalone server': '一个成员曾作为单机服务器运行',
   'all servers were restored or moved': '所有服务器都经过了恢复或迁移',
   '`roo recover` was run': '运行了 `roo recover`',
@@ -203,10 +203,11 @@ export default {
     '启动已停止的服务器，由多数派判定；否则请查明哪份数据有误并将其替换',
 
   // Findings: resources
-  '{servers}: the {kind} disk has {percent} % free ({text})': '{servers}：{kind}磁盘剩余 {percent}%（{text}）',
-  '{servers}: the {kind} disk needs {size} {unit} more than the {text} that are free':
-    '{servers}：{kind}磁盘剩余 {text}，还需要 {size} {unit}',
-  'the server will keep fewer snapshots and logs, or stop if it may not remove any':
+  '{servers}: the {kind} disk should have {size} {unit} free ({percent} %), but has only {text}':
+    '{servers}：{kind}磁盘应有 {size} {unit}（{percent}%）可用空间，但只剩 {text}',
+  '{servers}: the {kind} disk needs {size} {unit} of free space, but has only {text}':
+    '{servers}：{kind}磁盘需要 {size} {unit} 可用空间，但只剩 {text}',
+  'the server will keep fewer snapshots and logs, or stop if it is not allowed to remove any':
     '服务器将减少保留的快照和日志；如果不允许删除，服务器将停止',
   log: '日志',
   snapshot: '快照',
@@ -238,7 +239,7 @@ export default {
   "if the ensemble's data is lost or deleted now, the latest changes can't be restored":
     '如果集群的数据此时丢失或被删除，最近的变更将无法恢复',
   'fix the backup storage, or correct backup.url or the credentials': '修复备份存储，或更正 backup.url 或凭据',
-  '{servers}: znodes use {used} {unit} of their {text}, and need {setting} to grow':
+  '{servers}: znodes use {used} {unit} of the {text} allowed; for more room, set {setting}':
     '{servers}：znode 占用了 {used} {unit} 内存，上限为 {text}；继续增长需要 {setting}',
   'at the limit, writes that add nodes or data are refused': '达到上限后，新增节点或数据的写入会被拒绝',
   'delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes': '删除节点（roo du 可列出最大的子树），或调高 memoryLimitBytes',
@@ -268,7 +269,7 @@ export default {
   'Existing sessions are kept': '现有会话不受影响',
   "clocks, settings, open files and errors weren't checked: {text}": '未检查时钟、配置、打开的文件和错误：{text}',
   "a server without a leader doesn't accept sessions": '没有 Leader 的服务器不接受会话',
-  'solve the other problems first, and run this again once the ensemble serves':
+  'solve the other problems first, and run this again once the ensemble has a leader':
     '先解决其他问题，待集群恢复服务后再检查',
   'a disk is stalled': '有磁盘无响应',
   'run this again once it responds': '待它恢复响应后再检查',
@@ -315,22 +316,15 @@ export default {
   'unknown key {key} on {servers}': '{servers} 上有未知的配置项 {key}',
   'it has no effect': '它不会生效',
   'correct or remove it, and restart the server': '更正或删除它，然后重启服务器',
-  '{key} differs between the servers: {text}': '各服务器的 {key} 不一致：{text}',
-  "the ensemble's behaviour depends on which server is the leader": '集群的行为会因哪台服务器是 Leader 而不同',
-  'set it to the same value on all servers, and restart them one by one': '在所有服务器上设置相同的值，然后逐台重启',
-
-  // Events
-  'started RooKeeper {version}': '已启动 RooKeeper {version}',
-  'elected leader for epoch {epoch} in {ms} ms: {text}': '用时 {ms} 毫秒当选 epoch {epoch} 的 Leader：{text}',
-  '{_} server {id} in epoch {epoch} after {ms} ms without a leader':
-    '在没有 Leader {ms} 毫秒后，跟随 epoch {epoch} 的服务器 {id}',
-  'no leader: {text}': '没有 Leader：{text}',
-  'this server has started': '此服务器已启动',
-  'server {id} stopped answering': '服务器 {id} 停止响应',
-  'the connection to server {id} was closed': '与服务器 {id} 的连接已关闭',
-  'server {id} is back after {time}': '服务器 {id} 在 {time} 后恢复连接',
-  'lost server {id}: it stopped answering': '失去服务器 {id}：它停止了响应',
-  "lost server {id}: it isn't connected": '失去服务器 {id}：它没有连接',
+  '{servers} {_} settings that the rest of the ensemble has: {text}': '{servers} 缺少其他服务器已有的配置项：{text}',
+  'a missing setting gets its default, so the servers may behave differently':
+    '缺少的配置项会使用默认值，因此各服务器的行为可能不同',
+  'set them on all servers or on none, and restart the changed servers one by one':
+    '在所有服务器上统一设置或删除这些配置项，然后逐台重启改动过的服务器',
+  'settings differ between the servers: {text}': '各服务器的配置不一致：{text}',
+  'the servers may behave differently': '各服务器的行为可能不同',
+  'use the same values on all servers, and restart the changed servers one by one':
+    '在所有服务器上使用相同的值，然后逐台重启改动过的服务器',
 
   // Errors
   "This isn't possible: {text}": '无法执行此操作：{text}',

@@ -107,12 +107,9 @@ pub enum Refusal {
          superuser"
     )]
     RootProtected,
-    #[error(
-        "this command needs the superuser, because it bypasses ACLs that restrict your access \
-         (see DigestAuthenticationProvider.superDigest)"
-    )]
+    #[error("this needs the operator's credentials, because it bypasses ACLs")]
     NodesProtected,
-    #[error("only a superuser may do this (see DigestAuthenticationProvider.superDigest)")]
+    #[error("this needs the operator's credentials")]
     SuperuserRequired,
     #[error("the API is off (admin.api.enabled=false)")]
     ApiDisabled,

@@ -47,8 +47,22 @@ export default {
     await plot.hover();
     await memory.locator('.tooltip', { hasText: /\d\d:\d\d:\d\d.*Server 1/ }).waitFor();
     await button(page, '24 h').click();
-    await memory.locator('[aria-valuemax="360"]').press('End');
+    await plot.press('End');
     await memory.locator('.tooltip', { hasText: /\d MB/ }).waitFor();
     assert.match(page.url(), /range=24h/);
+    // The servers have only just started, but their lines begin at the left edge.
+    await memory.locator('.plot > svg path[d^="M0 "]').first().waitFor({ state: 'attached' });
+  },
+
+  async 'each server has a page'({ page, open }) {
+    await open('#/');
+    await page.locator('.servers tbody a').nth(1).click();
+    await page.getByRole('heading', { name: 'Server 2' }).waitFor();
+    await page.locator('.chart').nth(8).waitFor();
+    assert.equal(await page.locator('.servers tbody tr').count(), 1);
+    assert.equal(await page.locator('.plot > svg path').count(), 9);
+    await page.locator('.incidents').waitFor();
+    await open('#/server/9');
+    await page.getByRole('heading', { name: 'The ensemble has no such server' }).waitFor();
   },
 };

@@ -13,6 +13,8 @@ const PAGES = [
   ['#/locks', '.locks', '锁'],
   ['#/hot', 'tbody tr', '热点'],
   ['#/backups', '.loaded', '备份'],
+  ['#/events', '.incidents', '事件'],
+  ['#/server/1', '.chart', '服务器 1'],
 ];
 const PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true };
 

@@ -78,7 +78,8 @@ fn every_console_has_the_findings_of_the_doctor() {
             shown == expected && page["settings"]["servers"] == json!(["1", "2", "3"])
         });
         let found = json!(found).to_string();
-        assert_contains(&found, "snapCount differs");
+        assert_contains(&found, " lack settings ");
+        assert_contains(&found, "snapCount=5000");
         assert_contains(&found, named);
         assert!(!page.to_string().contains("backup.ulr"), "{page}");
         assert_eq!(page["state"], "yellow");

@@ -162,7 +162,8 @@ fn strangers_and_harmful_changes_are_refused() {
         fs::remove_file(member.data_dir().join("roo.token")).unwrap();
     }
     let mut stranger = command(&cluster[0], "member remove 3");
-    Output::of(stranger.env("ROO_AUTH", "digest:super:guess")).refused(1, "only a superuser");
+    Output::of(stranger.env("ROO_AUTH", "digest:super:guess"))
+        .refused(1, "needs the operator's credentials");
     for (words, why) in [
         ("remove 2", "too few voters"),
         ("remove 9", "there is no server 9"),

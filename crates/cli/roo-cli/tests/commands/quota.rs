@@ -124,7 +124,7 @@ fn an_operator_learns_that_memory_is_full_and_makes_room() {
         .assert_err("memory");
     fixture
         .roo(&["doctor"])
-        .assert_out("of their 9.7 MiB, and need memoryLimitBytes=205M");
+        .assert_out("of the 9.7 MiB allowed; for more room, set memoryLimitBytes=205M");
     fixture.ok(&["du", "/"]).assert_out("/leak");
     fixture.ok(&["deleteall", "/leak"]);
     assert!(!fixture.roo(&["doctor"]).out.contains("their limit"));

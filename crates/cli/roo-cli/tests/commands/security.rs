@@ -193,6 +193,8 @@ fn valid(from: i64, to: i64) -> Validity {
 fn as_alice(hosts: &str, dir: &Path, line: &str) -> Output {
     let mut command = command(hosts, dir, &args(line));
     command.env("ROO_CA", dir.join("ca.pem"));
+    // On a busy machine, a TLS handshake can take longer than the default.
+    command.arg("--connect-timeout=30s");
     Output::of(command.env("ROO_CERT", dir.join("client-alice.pem")))
 }
 

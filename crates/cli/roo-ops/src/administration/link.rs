@@ -131,13 +131,13 @@ impl ServerLink {
             )),
             ErrorKind::NoAuth => {
                 // The request for the reason can fail, too.
-                let why = self.why_refused(command).await.unwrap_or_else(|| {
-                    "log in as a superuser (see DigestAuthenticationProvider.superDigest), or run this on \
-                     the server's machine, as the user who runs it".to_owned()
-                });
+                let why = self.why_refused(command).await;
+                let why = why
+                    .as_deref()
+                    .unwrap_or("this needs the operator's credentials");
                 Failure::failed(format!(
-                    "{name} refuses: {why}. To log in, set ROO_AUTH=digest:super:PASSWORD, for example; \
-                     after `roo init`, use the credentials from `roo cert client NAME --operator`"
+                    "{name}: {why}. Run it on that machine as the server's user, or log in as a \
+                     superuser with --auth or --cert"
                 ))
             }
             _ => Failure::from(error.clone()),

@@ -1,8 +1,8 @@
-//! `roo cert list`, `revoke` and `save`.
+//! `roo cert list`, `revoke` and `save`. They work on the registry: the list of CAs, hosts and
+//! client certificates that an ensemble of `roo init` trusts.
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
@@ -24,9 +24,6 @@ use crate::registry;
 
 /// How many digits of a fingerprint are shown.
 const ID_LENGTH: usize = 8;
-
-/// How long to wait for a server that may be down.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A line of `roo cert list`. Times are as in RFC 3339.
 #[derive(Serialize)]
@@ -52,12 +49,7 @@ pub(super) async fn survey(connect: &ConnectArguments) -> Result<Report, Failure
         connections: [].into(),
         stored_revision,
     };
-    let connect_timeout = connect.connect_timeout.or(Some(CONNECT_TIMEOUT));
-    let servers = EnsembleLinks::open(&ConnectArguments {
-        connect_timeout,
-        ..connect.clone()
-    })
-    .await?;
+    let servers = EnsembleLinks::open(connect).await?;
     let requests = servers.links.iter().map(async |link| {
         let report = registry::poll(async || {
             let report: Report = link.send_command(REPORT_COMMAND, &[]).await?;

@@ -20,7 +20,7 @@ pub(super) struct Screen {
     has_shown_console: bool,
 }
 
-/// A start that takes longer is shown in full.
+/// The servers' routine log lines are hidden during the start, but for no longer than this.
 const QUIET_START: Duration = Duration::from_secs(5);
 
 /// ANSI codes of colours that are readable on dark and on light backgrounds.
@@ -68,7 +68,7 @@ impl Screen {
             "  stop ",
         ];
         let (is_starting, is_elected) = (self.is_starting(), line.contains("elected leader"));
-        if is_elected || line.ends_with("without a leader") {
+        if is_elected || line.ends_with("ms after starting") {
             self.starting.remove(&id);
         }
         BANNER.iter().any(|it| line.starts_with(it))

@@ -156,8 +156,8 @@ mod tests {
         assert_eq!(
             problems(&preflight_findings(&status(servers))),
             [
-                "Apache's servers have different versions: 3.4.14 on 2; 3.9.5 on 1, 3, 4",
-                "Apache ZooKeeper 3.4.14 on 2 is too old"
+                "Apache's servers have different versions: 3.4.14 on server 2; 3.9.5 on servers 1, 3 and 4",
+                "Apache ZooKeeper 3.4.14 on server 2 is too old"
             ]
         );
     }

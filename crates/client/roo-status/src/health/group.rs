@@ -13,7 +13,7 @@ pub struct FindingGroup {
     /// The names of the affected servers; empty if the problem belongs to no single server.
     pub servers: Vec<String>,
     pub severity: Severity,
-    /// What is wrong: one sentence for all servers, or several if the details differ. Never empty.
+    /// What is wrong: one sentence for all servers, or one for each. Never empty.
     pub problems: Vec<String>,
     /// Why it matters.
     #[serde(rename = "why")]
@@ -77,10 +77,12 @@ fn servers<'a>(findings: &[&'a Finding]) -> Vec<&'a str> {
     names
 }
 
-/// The text of a problem after its prefix `server NAME`; `None` if it has no such prefix.
+/// The text of a problem after its prefix `server NAME`. `None` if it has no such prefix, or if the
+/// text wouldn't be grammatical after the names of several servers.
 fn strip_server_prefix(finding: &Finding) -> Option<&str> {
     let rest = finding.problem.strip_prefix("server ")?;
     rest.strip_prefix(finding.server.as_deref()?)
+        .filter(|it| it.starts_with(':') || it.starts_with(" can't "))
 }
 
 /// One sentence for problems that differ only in the server's name.
@@ -88,9 +90,7 @@ fn merged_sentence(first: &Finding, all: &[&Finding]) -> String {
     let names = servers(all);
     match strip_server_prefix(first).filter(|_| names.len() > 1) {
         None => first.problem.clone(),
-        Some(rest) if rest.starts_with(':') => format!("{}{rest}", server_names(names)),
-        // `rest` starts with a singular verb, so "each of" keeps the sentence grammatical.
-        Some(rest) => format!("each of {}{rest}", server_names(names)),
+        Some(rest) => format!("{}{rest}", server_names(names)),
     }
 }
 
@@ -121,10 +121,10 @@ mod tests {
             group(&status(servers.clone()).findings)[0].servers,
             ["1", "2", "3"]
         );
-        let expected = "servers 1, 2 and 3: the log disk has 0 % free (5.0 MiB)";
+        let expected = "servers 1, 2 and 3: the log disk should have 2.0 GiB free (20 %), but has only 5.0 MiB";
         assert_eq!(problems(servers), [[expected]]);
         let servers = vec![report("2", Ok(full(2))), report("3", Ok(full(3)))];
-        let expected = "each of servers 2 and 3 can't join the ensemble, because its disk is full";
+        let expected = "servers 2 and 3 can't join the ensemble: the disk is full";
         assert_eq!(problems(servers), [[expected]]);
     }
 

@@ -3,7 +3,8 @@
 //!
 //! When a finding concerns one server, begin its `problem` text with `server NAME`, and keep
 //! server-specific values out of its `advice`. Then [`group`](super::group()) can merge the
-//! findings that several servers have in common.
+//! findings that several servers have in common. They become one sentence if the name is followed
+//! by a colon or by `can't`.
 //!
 //! The rules for a server's resources are in this file. The others are in `availability`, `damage`,
 //! `consistency` and `timelines`.
@@ -27,7 +28,8 @@ pub use consistency::{DifferingSettings, by_value, differing_settings, server_na
 const DISK_ERROR_PERCENT: u64 = 10;
 const DISK_ERROR_BYTES: u64 = 1 << 30;
 const DISK_WARNING_PERCENT: u64 = 20;
-/// On a small server, large writes are refused from here on.
+/// It's an error if the znodes use more than this percentage of their memory limit. If that limit
+/// is low, the remaining memory is already too small for a large write, which is then refused.
 const MEMORY_ERROR_PERCENT: u64 = 98;
 /// Syncs that take longer than this slow down every write.
 const SLOW_SYNC_MS: f64 = 50.0;
@@ -159,6 +161,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::LoggedErrors, Check::Server(logged_errors)),
     (Rule::Versions, Check::Ensemble(consistency::versions)),
     (Rule::Clocks, Check::Ensemble(consistency::clocks)),
+    (Rule::Settings, Check::Ensemble(consistency::unknown_keys)),
     (Rule::Settings, Check::Ensemble(consistency::settings)),
     (Rule::Exposure, Check::Server(exposure)),
     (Rule::SessionPasswords, Check::Ensemble(session_passwords)),
@@ -252,15 +255,18 @@ fn disk_space(server: &Server<'_>, files: &str, disk: Disk) -> Option<Finding> {
     let (problem, consequence) = match disk.shortage_bytes {
         0 if percent >= DISK_WARNING_PERCENT => return None,
         0 => (
-            format!("server {name}: the {files} disk has {percent} % free ({free})"),
+            format!(
+                "server {name}: the {files} disk should have {} free ({DISK_WARNING_PERCENT} %), but has only {free}",
+                size(disk.total_bytes.saturating_mul(DISK_WARNING_PERCENT) / 100)
+            ),
             "a server can't accept writes once its disk is full",
         ),
         bytes => (
             format!(
-                "server {name}: the {files} disk needs {} more than the {free} that are free",
-                size(bytes)
+                "server {name}: the {files} disk needs {} of free space, but has only {free}",
+                size(disk.free_bytes.saturating_add(bytes))
             ),
-            "the server will keep fewer snapshots and logs, or stop if it may not remove any",
+            "the server will keep fewer snapshots and logs, or stop if it is not allowed to remove any",
         ),
     };
     Some(finding(
@@ -282,7 +288,7 @@ fn memory(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     Some(finding(
         Severity::error_if(used_bytes > limit_bytes / 100 * MEMORY_ERROR_PERCENT),
         format!(
-            "server {name}: znodes use {used} of their {limit}, and need memoryLimitBytes={mib}M to grow"
+            "server {name}: znodes use {used} of the {limit} allowed; for more room, set memoryLimitBytes={mib}M"
         ),
         "at the limit, writes that add nodes or data are refused",
         "delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes",
@@ -339,7 +345,8 @@ fn server_expirations(view: &View<'_>) -> Vec<Finding> {
     findings
 }
 
-/// These are only warnings, because a client's certificate doesn't degrade the ensemble.
+/// Reports client certificates and CAs that expire soon. These are only warnings, because a
+/// client's certificate doesn't degrade the ensemble.
 fn ensemble_expirations(view: &View<'_>) -> Vec<Finding> {
     let mut all = Vec::from_iter(view.diagnoses().flat_map(|it| &it.expirations));
     all.sort_by_key(|it| it.left_ms);
@@ -462,7 +469,7 @@ fn no_details(view: &View<'_>) -> Vec<Finding> {
         let (reason, advice) = match reason {
             NoDetails::NoLeader => (
                 "a server without a leader doesn't accept sessions",
-                "solve the other problems first, and run this again once the ensemble serves",
+                "solve the other problems first, and run this again once the ensemble has a leader",
             ),
             NoDetails::StalledDisk => ("a disk is stalled", "run this again once it responds"),
             NoDetails::Refused(why) => (&**why, "follow the advice above, and run this again"),

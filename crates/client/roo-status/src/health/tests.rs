@@ -375,7 +375,7 @@ fn the_list_of_the_leader_counts() {
     let problems = Vec::from_iter(status.problems()).join("\n");
     assert!(problems.contains("server 2 is not a member"), "{problems}");
     assert!(
-        problems.contains("different server lists: only 1 has server.2="),
+        problems.contains("different server lists: only server 1 has server.2="),
         "{problems}"
     );
     assert_eq!(status.is_member(&status.servers[1]), Some(false));

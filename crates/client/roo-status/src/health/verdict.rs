@@ -92,7 +92,7 @@ const fn title(rule: Rule) -> &'static str {
         Rule::PeerRefused | Rule::PeerUnreachable => "failed peer connections on",
         Rule::Recovering | Rule::RecentDamage | Rule::ForcedRecovery => "damaged data on",
         Rule::LostCommits => "lost writes on",
-        Rule::RivalLeader | Rule::SplitEnsemble => "a second ensemble beside",
+        Rule::RivalLeader | Rule::SplitEnsemble => "conflicting leaders or server lists on",
         Rule::OtherHistory | Rule::NewTimeline | Rule::DigestMismatch => "different data on",
         Rule::Certificate => "expiring certificate on",
         Rule::Backup => "failing backup on",

@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 
 use roo_base::ownership;
+use roo_credentials::host_dir::PENDING_FILE;
 use roo_proto::ensemble::{
     Ensemble, EnsembleError, Member, MemberRole, parse_member, parse_text_version,
 };
@@ -114,7 +115,7 @@ impl Settings {
             };
         }
         self.require_tick_limits()?;
-        self.warn_of_even_numbers(voters);
+        self.warn_of_even_numbers(config, voters);
         self.warn_of_shared_addresses(&ensemble);
         options.me = self.my_id(config, &ensemble, options.peer_type)?;
         options.is_unlisted_observer = self.is_unlisted_observer(config, &ensemble, &options);
@@ -503,7 +504,12 @@ impl Settings {
                 .is_some_and(|it| it.is_voter(me))
     }
 
-    fn warn_of_even_numbers(&mut self, voters: usize) {
+    fn warn_of_even_numbers(&mut self, config: &ServerConfig, voters: usize) {
+        // `roo init` and `roo join` add one server at a time, and say how many more are needed.
+        let dir = config.pki.dir.as_ref();
+        if dir.is_some_and(|it| it.join(PENDING_FILE).exists()) {
+            return;
+        }
         let text = match voters {
             1 => "only 1 voting server: the ensemble stops when it fails; 3 tolerate one failure"
                 .into(),

@@ -97,8 +97,8 @@ fn the_acls_of_other_nodes_count_as_well() {
         assert_eq!(ask("ann:secret"), 403, "{command}");
         assert_ne!(ask("root:x"), 403, "{command}");
     }
-    let key = "DigestAuthenticationProvider.superDigest";
-    let refused = refusal(&server.request("GET", SNAPSHOT, LOGIN), key);
+    let reason = "the operator's credentials, because it bypasses ACLs";
+    let refused = refusal(&server.request("GET", SNAPSHOT, LOGIN), reason);
     assert_eq!(refused, (403, "Not authorized".into()));
 }
 

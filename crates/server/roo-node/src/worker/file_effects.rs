@@ -1,8 +1,9 @@
-//! Executes Zab's [`FileEffect`]s. Epochs and ensembles are each stored in several files, and the
-//! order of those writes is decided here.
+//! Executes Zab's [`FileEffect`]s. Epochs and ensembles are each stored in several files, in the
+//! order that [`roo_store::invariants`] requires.
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::WallTime;
+use roo_proto::lineage::Branch;
 use roo_proto::recovery::{Cause, Recovering};
 use roo_store::epoch_file::EpochFile;
 use roo_store::error::StoreError;
@@ -62,8 +63,7 @@ impl StorageWorker {
     /// Stores the current epoch, which also ends a recovery.
     fn adopt_epoch(&mut self, epoch: u32, host: &mut impl Host) -> Result<(), StoreError> {
         let recovering = self.store.health().recovering;
-        // Safety of order: with the leader's epoch, this server can be elected next. If a crash left it
-        // with its old cluster id, the others would take the same history for an unrelated one.
+        // Safety of order: the id is saved with the epoch (invariant *Cluster id first*).
         if !injected_bugs::has(Bug::LateClusterId) {
             self.cluster_id.stage();
         }
@@ -71,8 +71,14 @@ impl StorageWorker {
         host.update_durable_log(|log| log.on_current_epoch(epoch));
         if let Some(start) = self.store.lineage().last_branch()
             && let Some(branch) = start.branch.filter(|_| start.epoch == epoch)
+            && branch != Branch::FirstStart
         {
-            tracing::info!(epoch, after = %start.predecessor, cause = branch.name(), "a new timeline begins");
+            tracing::info!(
+                epoch,
+                cause = branch.name(),
+                "the ensemble continues from zxid {} on a new timeline",
+                start.predecessor
+            );
         }
         if let Some(Recovering { cause, .. }) = recovering.filter(|it| it.cause != Cause::Empty) {
             tracing::info!(
@@ -163,9 +169,7 @@ impl StorageWorker {
         let dynamic = self.config.member.as_ref().filter(|it| it.reconfig_enabled);
         let is_dynamic = dynamic.is_some();
         let is_late = injected_bugs::has(Bug::LateDynamicConfig);
-        // Safety of order: Apache ZooKeeper reads only the dynamic configuration. If a crash left it
-        // behind `roo.meta`, nothing would write it again, and after a rollback to Apache ZooKeeper
-        // this server would count outdated quorums.
+        // Safety of order: see the invariant *Dynamic configuration first*.
         if is_dynamic && !is_late {
             host.write_dynamic_config(change)
                 .map_err(FatalError::Ensemble)?;
@@ -175,7 +179,9 @@ impl StorageWorker {
             EnsembleChange::Withdraw => stored.proposed = None,
             EnsembleChange::Activate(ensemble) => {
                 stored.activate(ensemble);
-                // A container may write any of these lists to zoo.cfg again, when its servers are gone.
+                // Remember that these server lists aren't newer than the active ensemble. A
+                // container may regenerate zoo.cfg from one of them after its servers are gone, and
+                // a start must not mistake that for a pending change.
                 if let Some(member) = dynamic {
                     for list in member
                         .pending_list

@@ -125,13 +125,11 @@ fn is_connected(shared: &Shared, key: ConnectionKey) -> bool {
     io.is_some_and(|io| io.shared.lock().client(key).is_some())
 }
 
-/// Checks that the client may use a command. The error says why not, and what to do.
+/// Checks that the client may use a command. The error says why not.
 fn check_access(admin: &Admin, call: &Call, command: &str) -> Result<(), String> {
     let right = Command::on_client_port(command).right;
     let checked = admin.check_command(&call.principal, right);
-    checked.map_err(|refusal| {
-        format!("{refusal}; or run this on that server's machine, as the user who runs it")
-    })
+    checked.map_err(|refusal| refusal.to_string())
 }
 
 fn serve(context: &mut Context, call: &Call) {

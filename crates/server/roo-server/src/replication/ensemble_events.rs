@@ -12,8 +12,9 @@ use roo_zab::effect::TransferReason;
 
 #[derive(Debug)]
 pub(crate) struct RoleEvents {
-    /// Why and when the last leader was lost.
-    cause: String,
+    /// Why the last leader was lost; `None` if none was lost since this server started.
+    cause: Option<String>,
+    /// When that leader was lost, or else when this server started.
     since: Time,
     /// Why this server closed the first link in its current role. A learner has only one.
     first_close: Cell<Option<CloseReason>>,
@@ -22,7 +23,7 @@ pub(crate) struct RoleEvents {
 impl RoleEvents {
     pub(super) fn new(started: Time) -> Self {
         Self {
-            cause: "this server has started".into(),
+            cause: None,
             since: started,
             first_close: Cell::new(None),
         }
@@ -41,7 +42,7 @@ impl RoleEvents {
             } else {
                 events.warn(text)
             }
-            (self.cause, self.since) = (cause, now);
+            (self.cause, self.since) = (Some(cause), now);
         }
         let (cause, ms) = (&self.cause, now.millis_since(self.since));
         match replica.role() {
@@ -50,9 +51,11 @@ impl RoleEvents {
                 "still no leader: serving reads only, to clients that accept a read-only server"
                     .into(),
             ),
-            Role::Leading { epoch } => events.info(format!(
-                "elected leader for epoch {epoch} in {ms} ms: {cause}"
-            )),
+            Role::Leading { epoch } => events.info(match cause {
+                Some(cause) => format!("elected leader for epoch {epoch} in {ms} ms: {cause}"),
+                None if epoch == 1 => "elected leader (first start)".to_owned(),
+                None => format!("elected leader for epoch {epoch}, {ms} ms after starting"),
+            }),
             Role::Learning {
                 leader,
                 epoch,
@@ -60,10 +63,11 @@ impl RoleEvents {
                 ..
             } => {
                 let verb = if observer { "observing" } else { "following" };
-                events.info(format!(
-                    "{verb} server {} in epoch {epoch} after {ms} ms without a leader",
-                    leader.0
-                ));
+                let role = format!("{verb} server {} in epoch {epoch}", leader.0);
+                events.info(match cause {
+                    Some(_) => format!("{role} after {ms} ms without a leader"),
+                    None => format!("{role}, {ms} ms after starting"),
+                });
             }
         }
     }

@@ -173,8 +173,7 @@ fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServ
         let text = proven.to_text();
         small_file::replace(disk, &data_dir.join(PROVEN_FILE), text.as_bytes())?;
         tracing::info!(
-            "this server has a shared secret and has not served with this dataDir before: no \
-             server is accepted without it"
+            "the shared secret is required from the start: no server is accepted without it"
         );
     }
     Ok(proven)

@@ -105,7 +105,7 @@ pub(super) fn disk_full(
     }
     status.is_disk_full.then(|| {
         error(
-            format!("server {name} can't join the ensemble, because its disk is full"),
+            format!("server {name} can't join the ensemble: the disk is full"),
             LESS_REDUNDANCY,
             "free up disk space; the server then rejoins automatically",
         )
@@ -231,8 +231,8 @@ pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Opt
         // Don't claim that the peer can't connect: if two servers use its id, the real one may be
         // connected.
         _ if refusal.reason == "SameId" || peer.is_reachable == Some(true) => String::new(),
-        Some(id) => format!(" and server {id} cannot connect"),
-        None => " and an unknown server cannot connect".into(),
+        Some(id) => format!(" can't connect to server {id}"),
+        None => " can't accept a connection from an unknown server".into(),
     };
     Some(finding(
         // An unidentified peer is only a warning, because anybody can connect to the peer port.

@@ -41,13 +41,14 @@ pub fn server_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     }
 }
 
-/// Groups `(value, server)` pairs by value, and formats each group like `3.9.5 on 1, 2`.
+/// Groups `(value, server)` pairs by value, and formats each group like `3.9.5 on servers 1 and 2`.
 pub fn by_value<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (value, server) in pairs {
         groups.entry(value).or_default().push(server);
     }
-    let text = |(value, servers): (&str, Vec<&str>)| format!("{value} on {}", servers.join(", "));
+    let text =
+        |(value, servers): (&str, Vec<&str>)| format!("{value} on {}", server_names(servers));
     groups.into_iter().map(text).collect()
 }
 
@@ -103,7 +104,7 @@ fn different_names(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
     let names = [first.status, second.status].map(name);
     let differ = names[0] != names[1];
     let [ours, theirs] = names.map(|name| name.unwrap_or_else(|| "none".into()));
-    differ.then(|| format!("ensemble.names: {ours} and {theirs}"))
+    differ.then(|| format!("values of ensemble.name: {ours} and {theirs}"))
 }
 
 fn different_lists(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
@@ -121,7 +122,7 @@ fn different_lists(first: &Server<'_>, second: &Server<'_>) -> Option<String> {
             !other.is_some_and(|other| is_same(member, other))
         });
         let lines = Vec::from_iter(missing.map(|(id, member)| format!("server.{}={member}", id.0)));
-        (!lines.is_empty()).then(|| format!("only {name} has {}", lines.join(" ")))
+        (!lines.is_empty()).then(|| format!("only server {name} has {}", lines.join(" ")))
     };
     let ours = first.report.probed()?.ensemble.as_ref()?;
     let theirs = second.report.probed()?.ensemble.as_ref()?;
@@ -249,34 +250,68 @@ pub(super) fn clocks(view: &View<'_>) -> Vec<Finding> {
     Vec::from_iter(compared)
 }
 
-/// Finds keys that are probably misspelled, and values that should be the same on all servers.
-pub(super) fn settings(view: &View<'_>) -> Vec<Finding> {
+/// Finds keys that are probably misspelled.
+pub(super) fn unknown_keys(view: &View<'_>) -> Vec<Finding> {
     let servers = details(view.servers);
-    let differing = differing_settings(view.servers);
     let check = |key: &String| {
-        let values = servers
+        let hint = servers
             .iter()
-            .map(|(name, it)| (it.diagnosis.settings.get(key), *name));
-        if let Some(hint) = servers.iter().find_map(|(_, it)| it.unknown_keys.get(key)) {
-            let names = server_names(values.filter_map(|(value, name)| value.and(Some(name))));
-            return Some(warning(
-                format!("unknown key {key} on {names}{hint}"),
-                "it has no effect",
-                "correct or remove it, and restart the server",
-            ));
-        }
-        let groups = by_value(values.map(|(value, name)| (value.map_or("not set", |it| it), name)));
-        differing.values.contains_key(key).then(|| {
-            warning(
-                format!("{key} differs between the servers: {}", groups.join("; ")),
-                "the ensemble's behaviour depends on which server is the leader",
-                "set it to the same value on all servers, and restart them one by one",
-            )
-        })
+            .find_map(|(_, it)| it.unknown_keys.get(key))?;
+        let affected = servers
+            .iter()
+            .filter(|(_, it)| it.diagnosis.settings.contains_key(key));
+        let names = server_names(affected.map(|(name, _)| *name));
+        Some(warning(
+            format!("unknown key {key} on {names}{hint}"),
+            "it has no effect",
+            "correct or remove it, and restart the server",
+        ))
     };
     let keys = servers.iter().flat_map(|it| it.1.diagnosis.settings.keys());
     let keys: BTreeSet<&String> = keys.collect();
     keys.into_iter().filter_map(check).collect()
+}
+
+/// Finds settings that should be the same on all servers. Those that the same servers lack are one
+/// finding, and so are all that have conflicting values.
+pub(super) fn settings(view: &View<'_>) -> Vec<Finding> {
+    let differing = differing_settings(view.servers);
+    let mut missing: BTreeMap<Vec<&str>, Vec<String>> = BTreeMap::new();
+    let mut conflicts: Vec<String> = Vec::new();
+    for (key, values) in &differing.values {
+        let names = differing.servers.iter().map(String::as_str);
+        let pairs = values.iter().map(Option::as_deref).zip(names);
+        let mut distinct = Vec::from_iter(values.iter().flatten());
+        distinct.dedup();
+        if let [value] = distinct.as_slice() {
+            let lacking = pairs.filter(|it| it.0.is_none()).map(|it| it.1);
+            let lines = missing.entry(lacking.collect()).or_default();
+            lines.push(format!("{key}={value}"));
+        } else {
+            let groups = by_value(pairs.map(|(value, name)| (value.unwrap_or("not set"), name)));
+            conflicts.push(format!("{key} ({})", groups.join("; ")));
+        }
+    }
+    let mut findings = Vec::from_iter(missing.into_iter().map(|(names, lines)| {
+        let verb = if names.len() == 1 { "lacks" } else { "lack" };
+        let (names, lines) = (server_names(names), lines.join(", "));
+        warning(
+            format!("{names} {verb} settings that the rest of the ensemble has: {lines}"),
+            "a missing setting gets its default, so the servers may behave differently",
+            "set them on all servers or on none, and restart the changed servers one by one",
+        )
+    }));
+    if !conflicts.is_empty() {
+        findings.push(warning(
+            format!(
+                "settings differ between the servers: {}",
+                conflicts.join(", ")
+            ),
+            "the servers may behave differently",
+            "use the same values on all servers, and restart the changed servers one by one",
+        ));
+    }
+    findings
 }
 
 /// Settings that should be the same on all servers, but aren't.

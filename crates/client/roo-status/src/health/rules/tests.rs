@@ -114,7 +114,7 @@ fn each_problem_of_a_server_is_found() {
                     limit_bytes: 8 << 20,
                 })
             },
-            "server 2: znodes use 7.0 MiB of their 8.0 MiB, and need memoryLimitBytes=300M to grow",
+            "server 2: znodes use 7.0 MiB of the 8.0 MiB allowed; for more room, set memoryLimitBytes=300M",
         ),
         (
             |it, _| (it.role, it.role_ms) = (Role::Looking, None),
@@ -126,7 +126,7 @@ fn each_problem_of_a_server_is_found() {
         ),
         (
             |it, _| it.log_disk = Some(disk(5 << 20)),
-            "server 2: the log disk has 0 % free (5.0 MiB)",
+            "server 2: the log disk should have 2.0 GiB free (20 %), but has only 5.0 MiB",
         ),
         (
             |it, _| {
@@ -147,11 +147,11 @@ fn each_problem_of_a_server_is_found() {
         ),
         (
             |it, _| member(it).name = Some("other".into()),
-            "servers 1 and 2 have different ensemble.names: none and other",
+            "servers 1 and 2 have different values of ensemble.name: none and other",
         ),
         (
             |it, _| it.version = "2".into(),
-            "the servers have different versions: 1 on 1; 2 on 2",
+            "the servers have different versions: 1 on server 1; 2 on server 2",
         ),
         (
             |_, it| it.clock_ahead_ms = (3_005, 3_105),
@@ -163,13 +163,24 @@ fn each_problem_of_a_server_is_found() {
         ),
         (
             |_, it| set(it, "tickTime", "3000"),
-            "tickTime differs between the servers: 2000 on 1; 3000 on 2",
+            "settings differ between the servers: tickTime (2000 on server 1; 3000 on server 2)",
         ),
         (|_, it| set(it, "leaderPriority", "2"), ""),
     ];
     for (change, expected) in cases {
         assert_eq!(problems(*change), *expected);
     }
+}
+
+#[test]
+fn the_settings_that_a_server_lacks_are_one_finding() {
+    let found = problems(|_, details| {
+        set(details, "initLimit", "20");
+        set(details, "snapCount", "5000");
+    });
+    let expected =
+        "server 1 lacks settings that the rest of the ensemble has: initLimit=20, snapCount=5000";
+    assert_eq!(found, expected);
 }
 
 #[test]
@@ -265,7 +276,7 @@ fn the_advice_without_a_leader_depends_on_the_other_servers() {
 fn a_refusal_says_itself_what_to_do() {
     for (reason, expected) in [
         ("SameId", "server 3: why"),
-        ("WrongSecret", "server 3 and server 2 cannot connect: why"),
+        ("WrongSecret", "server 3 can't connect to server 2: why"),
     ] {
         let mut server = leader();
         member(&mut server).peers[0].refusal = Some(Refusal {
@@ -298,8 +309,8 @@ fn a_server_with_a_full_disk_is_the_problem() {
     let servers = [("1", looking(1, &[2, 3])), ("2", full(2)), ("3", full(3))];
     let findings = status(servers.map(|(name, it)| report(name, Ok(it))).into()).findings;
     let expected = [
-        "server 2 can't join the ensemble, because its disk is full",
-        "server 3 can't join the ensemble, because its disk is full",
+        "server 2 can't join the ensemble: the disk is full",
+        "server 3 can't join the ensemble: the disk is full",
         "server 1 has had no leader for 61s; it cannot reach servers 2 and 3",
     ];
     assert_eq!(

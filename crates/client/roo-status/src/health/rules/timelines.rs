@@ -1,4 +1,7 @@
 //! Health rules for histories that have branched off, or that can't be compared.
+//!
+//! A history branches off when the ensemble continues from older data, as after a restore or
+//! `roo recover`. Each branch is a *timeline*.
 
 use roo_proto::lineage::Branch;
 
@@ -20,7 +23,8 @@ pub(super) fn rival_leader(server: &Server<'_>) -> Option<Finding> {
     ))
 }
 
-/// Finds a member with unrelated data that hasn't joined. One that has reports its lost writes itself.
+/// Finds a member with unrelated data that hasn't joined. A member that has joined reports its lost
+/// writes itself.
 pub(super) fn other_history(server: &Server<'_>, peer: &Peer) -> Option<Finding> {
     let id = peer.id.filter(|_| peer.has_other_history)?;
     let learners = server.status.ensemble.as_ref()?.learners.as_ref()?;
@@ -43,7 +47,7 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
         let timeline = status.ensemble.as_ref()?.timeline.as_ref()?;
         let cause = match Branch::from_name(&timeline.cause)? {
             Branch::FirstStart => return None,
-            Branch::EmptyVoter => "the quorum needed an empty server",
+            Branch::EmptyVoter => "the election needed the vote of a server without data",
             Branch::Standalone => "a member ran as a standalone server",
             Branch::Restore => "all servers were restored or moved",
             Branch::ForcedRecovery => "`roo recover` was run",
@@ -74,7 +78,7 @@ pub(super) fn unchecked_servers(server: &Server<'_>) -> Option<Finding> {
     ))
 }
 
-/// Says which protections are off in a mixed ensemble.
+/// Says which protections are off in an ensemble that also has Apache ZooKeeper servers.
 pub(super) fn apache_members(view: &View<'_>) -> Vec<Finding> {
     let running = |product| {
         view.responding()
