@@ -7,7 +7,8 @@
 //! | `cargo xtask ci [--all] STEP ...` | these steps |
 //! | `cargo xtask ci [--all] --missing` | nothing; it lists the Debian packages that the steps lack |
 //!
-//! [`steps`] lists the steps, and [`runner`] runs them side by side.
+//! [`steps`] lists the steps, and [`runner`] runs them side by side. [`release_check`] runs them,
+//! and some more, with the program of a release.
 //!
 //! Some steps need other programs such as Java. If a program is missing, its steps are skipped and
 //! listed at the end. With `CI=true` that's an error, so that CI cannot pass by testing less.
@@ -17,6 +18,8 @@
 //! Random tests have the same seeds every time, so that a rare fault, found by chance, doesn't stop
 //! another change. The commands behind the steps choose new ones by default.
 
+pub(crate) mod release_check;
+mod results;
 mod runner;
 mod steps;
 
@@ -52,7 +55,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     }
     steps.retain(|step| !step.needs.iter().any(|tool| missing.contains(tool)));
     let began = Instant::now();
-    let outcomes = Runner::new(tier)?.run(&steps);
+    let outcomes = Runner::new(tier)?.run(&steps, |_| {});
     let failed: Vec<&Outcome> = outcomes.iter().filter(|it| it.failure.is_some()).collect();
     for outcome in &failed {
         println!("\n{}", outcome.failure_summary());
@@ -73,12 +76,19 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 fn choose(names: &[&String], tier: Tier) -> Result<Vec<&'static Step>> {
     let chosen = names.iter().map(|name| find(name));
     let chosen: Vec<&Step> = chosen.collect::<Result<_>>()?;
-    let needs_build = chosen.iter().any(|step| step.needs_build());
+    if let Some(step) = chosen.iter().find(|it| it.tier > tier.max(Tier::Nightly)) {
+        bail!(
+            "only `cargo xtask release check` runs the step {:?}",
+            step.name
+        );
+    }
+    let needs_build = chosen.iter().any(|step| step.needs_build()) || tier == Tier::Release;
     let is_chosen = |step: &&Step| {
         if names.is_empty() {
             return step.is_supported() && step.tier <= tier;
         }
-        chosen.iter().any(|it| it.name == step.name) || (needs_build && step.group == Group::Build)
+        let is_build = step.group == Group::Build && step.tier <= tier;
+        chosen.iter().any(|it| it.name == step.name) || (needs_build && is_build)
     };
     Ok(STEPS.iter().filter(is_chosen).collect())
 }
@@ -134,6 +144,7 @@ fn left_out(steps: &[&Step], missing: &[&'static Tool]) -> String {
 pub(crate) fn step(arguments: &[String]) -> Result<()> {
     let (name, tier) = match arguments {
         [name] => (name, Tier::Submission),
+        [name, flag] if flag == "--release" => (name, Tier::Release),
         [name, _] => (name, Tier::Nightly),
         _ => bail!("ci-step takes the name of a step"),
     };
@@ -164,8 +175,9 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "most steps need Linux")]
-    fn the_nightly_run_has_every_step_and_a_submission_only_some() {
-        assert_eq!(choose(&[], Tier::Nightly).unwrap().len(), STEPS.len());
+    fn a_release_has_every_step_and_the_other_runs_only_some() {
+        assert_eq!(choose(&[], Tier::Release).unwrap().len(), STEPS.len());
+        assert!(choose(&[&"archive".to_owned()], Tier::Nightly).is_err());
         let steps = choose(&[], Tier::Submission).unwrap();
         let has = |name| steps.iter().any(|step| step.name == name);
         assert!(has("tests") && has("parity sample") && !has("parity"));

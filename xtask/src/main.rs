@@ -40,6 +40,8 @@ const HELP: &str = "cargo xtask COMMAND
                            compare the performance with Apache ZooKeeper's (docs/internals/benchmarks.md)
   release [--program FILE] [--check] [PART ...]
                            build the packages into target/release-files (docs/internals/release.md)
+  release check [--report] [STEP ...]
+                           build the packages, run all tests and benchmarks with them, and write a report
   check-tag TAG            check that every package has the version of a tag
   publish WHAT             upload a part of the release
   packages [--program FILE]
@@ -67,6 +69,9 @@ fn main() -> ExitCode {
         "bench" | "instructions" => measure(&arguments),
         "fuzz" => fuzz::run(rest),
         "book" => book::run(rest),
+        "release" if rest.first().is_some_and(|it| it == "check") => {
+            ci::release_check::run(&rest[1..])
+        }
         "release" => release::run(rest),
         "check-tag" => release::tag::check(rest),
         "publish" => release::publish::run(rest),
@@ -160,6 +165,11 @@ pub(crate) fn interop(arguments: &[impl AsRef<str>]) -> Result<()> {
 fn measure(arguments: &[String]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     build::programs(Features::Default)?;
+    run_benchmark(&arguments)
+}
+
+/// Like [`measure`], when the test programs have been built.
+pub(crate) fn run_benchmark(arguments: &[&str]) -> Result<()> {
     let [roo, null_server] = ["roo", "null-server"].map(|name| build::program("release", name));
     let mut variables = Vec::new();
     if std::env::var_os("ROO").is_none() {
@@ -174,7 +184,7 @@ fn measure(arguments: &[String]) -> Result<()> {
         )?;
         variables.push(("NULL_SERVER", release::text(&null_server)?));
     }
-    build::run_built("performance", &arguments, &variables)
+    build::run_built("performance", arguments, &variables)
 }
 
 /// Builds the simulator with all assertions enabled. The known bugs for `--injected-bugs` are always

@@ -4,6 +4,7 @@
 //!
 //! The same commit gives the same files if the same compiler and packages are installed.
 
+pub(crate) mod candidate;
 mod chart;
 mod check;
 pub(crate) mod crates;
@@ -35,7 +36,9 @@ debian, image, packages, pom, chart, book and crates; the default is all of them
                     trial, target/debug/roo will do
   --check           also test each part as its users would use it
   --install-tools   install the programs that are missing, on Debian and as root
-  --image-files     only lay out the files of the image; the Dockerfile calls this";
+  --image-files     only lay out the files of the image; the Dockerfile calls this
+
+To run all tests and benchmarks with these files, use `cargo xtask release check`.";
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -150,6 +153,12 @@ impl Release {
     /// Lays out the files that several packages contain: the program, its completions and manual
     /// pages, the configuration, the scripts, and the documents.
     pub(crate) fn new(program: &Path, out: &Path) -> Result<Self> {
+        empty_dir(out)?;
+        Self::adding_to(program, out)
+    }
+
+    /// Like [`Release::new`], but keeps the files that are in `out`.
+    fn adding_to(program: &Path, out: &Path) -> Result<Self> {
         // `docker build` has the files, but not their history.
         let epoch = if root().join(".git").exists() {
             output("git", &["log", "-1", "--format=%ct"])?
@@ -157,12 +166,7 @@ impl Release {
             jiff::Timestamp::now().as_second().to_string()
         };
         let work = out.with_extension("work");
-        for dir in [out, &work] {
-            if dir.exists() {
-                fs::remove_dir_all(dir)?;
-            }
-            fs::create_dir_all(dir)?;
-        }
+        empty_dir(&work)?;
         let release = Self {
             version: VERSION.to_owned(),
             epoch,
@@ -257,6 +261,14 @@ impl Release {
         let tar = if platform::IS_LINUX { "tar" } else { "gtar" };
         crate::run(tar, &[&options[..], &call, &what].concat(), &[])
     }
+}
+
+/// Creates a directory, or deletes everything in it.
+fn empty_dir(dir: &Path) -> Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    Ok(fs::create_dir_all(dir)?)
 }
 
 /// The names of the files in a directory, sorted.

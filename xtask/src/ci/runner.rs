@@ -13,6 +13,7 @@ use roo_testkit::process::Process;
 use roo_testkit::wait::Wait;
 
 use super::steps::{Group, Step, Tier};
+use crate::release::candidate;
 use crate::root;
 
 /// How many lines of a failed step's output are repeated at the end.
@@ -23,6 +24,7 @@ const fn step_timeout(tier: Tier) -> Duration {
     match tier {
         Tier::Submission => Duration::from_mins(40),
         Tier::Nightly => Duration::from_hours(3),
+        Tier::Release => Duration::from_hours(6),
     }
 }
 
@@ -32,8 +34,8 @@ pub(super) struct Outcome {
     /// Why the step has failed, if it has.
     pub(super) failure: Option<String>,
     began: Instant,
-    took: Duration,
-    log: PathBuf,
+    pub(super) took: Duration,
+    pub(super) log: PathBuf,
 }
 
 impl Outcome {
@@ -74,7 +76,10 @@ pub(super) struct Runner {
 
 impl Runner {
     pub(super) fn new(tier: Tier) -> Result<Self> {
-        let logs = root().join("target/ci");
+        let logs = match tier {
+            Tier::Submission | Tier::Nightly => root().join("target/ci"),
+            Tier::Release => candidate::dir().join("logs"),
+        };
         fs::create_dir_all(&logs).with_context(|| format!("create {}", logs.display()))?;
         Ok(Self {
             tier,
@@ -85,9 +90,14 @@ impl Runner {
         })
     }
 
-    /// Runs the steps, and returns their outcomes in the order in which they began.
-    pub(super) fn run(&self, steps: &[&Step]) -> Vec<Outcome> {
-        schedule(steps, self.jobs, |step| self.run_step(step))
+    /// Runs the steps, and returns their outcomes in the order in which they began. `on_end` gets
+    /// each outcome as soon as its step ends.
+    pub(super) fn run(&self, steps: &[&Step], on_end: impl Fn(&Outcome) + Sync) -> Vec<Outcome> {
+        schedule(steps, self.jobs, |step| {
+            let outcome = self.run_step(step);
+            on_end(&outcome);
+            outcome
+        })
     }
 
     fn run_step(&self, step: &Step) -> Outcome {
@@ -129,6 +139,9 @@ impl Runner {
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output);
+        if self.tier == Tier::Release {
+            command.arg("--release").env("ROO", self.tier.program());
+        }
         Process::spawn(&mut command)
     }
 }

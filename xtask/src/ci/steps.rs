@@ -1,12 +1,15 @@
 //! The steps of `cargo xtask ci`: what each one runs, what it needs, and when it may run.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 
 use crate::build::{self, Features};
+use crate::release::candidate;
 use crate::tools::{
-    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLICKHOUSE, CLIPPY, CROSS_LIBRARIES, CURL, GO, HELM,
-    IPROUTE, JAVA, KERBEROS, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON,
-    RUSTFMT, Tool,
+    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLICKHOUSE, CLIPPY, CROSS_LIBRARIES, CURL, DEBHELPER,
+    GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING,
+    PROMETHEUS, PYTHON, RUSTFMT, Tool,
 };
 use crate::{book, cross, release, tidy};
 
@@ -15,8 +18,10 @@ use crate::{book, cross, release, tidy};
 pub(super) enum Tier {
     /// `.ci/run`, for every change.
     Submission,
-    /// `cargo xtask ci --all`, every night and before a release.
+    /// `cargo xtask ci --all`, every night.
     Nightly,
+    /// `cargo xtask release check`, with the program of a release.
+    Release,
 }
 
 impl Tier {
@@ -24,7 +29,7 @@ impl Tier {
     const fn features(self) -> Features {
         match self {
             Self::Submission => Features::Default,
-            Self::Nightly => Features::Full,
+            Self::Nightly | Self::Release => Features::Full,
         }
     }
 
@@ -33,7 +38,15 @@ impl Tier {
     const fn tested_packages(self) -> &'static [&'static str] {
         match self {
             Self::Submission => &["--exclude=roo-sim"],
-            Self::Nightly => &[],
+            Self::Nightly | Self::Release => &[],
+        }
+    }
+
+    /// The `roo` that the steps test.
+    pub(super) fn program(self) -> PathBuf {
+        match self {
+            Self::Submission | Self::Nightly => build::program("debug", "roo"),
+            Self::Release => candidate::program(),
         }
     }
 
@@ -41,7 +54,7 @@ impl Tier {
     fn choose<T>(self, submission: T, nightly: T) -> T {
         match self {
             Self::Submission => submission,
-            Self::Nightly => nightly,
+            Self::Nightly | Self::Release => nightly,
         }
     }
 }
@@ -100,6 +113,19 @@ const fn nightly(
     }
 }
 
+/// A step for `cargo xtask release check` only.
+const fn for_release(
+    name: &'static str,
+    needs: &'static [&'static Tool],
+    run: fn(Tier) -> Result<()>,
+) -> Step {
+    Step {
+        tier: Tier::Release,
+        group: Group::Exclusive,
+        ..step(name, needs, run)
+    }
+}
+
 impl Step {
     /// Whether it runs on this system unless it's named. Most steps with real servers need Linux, for
     /// example to inject faults.
@@ -138,6 +164,7 @@ pub(super) static STEPS: &[Step] = &[
         build::programs(tier.features())
     })
     .group(Group::Build),
+    for_release("archive", &[&PYTHON], |_| candidate::build()).group(Group::Build),
     // `cargo test` must have checked its build before a background step locks `target/debug`.
     step("simulation", &[], simulation).group(Group::Background),
     step("lints", &[&CLIPPY], lints).group(Group::Background),
@@ -150,7 +177,7 @@ pub(super) static STEPS: &[Step] = &[
         crate::run("cargo", &["test", "--package=xtask"], &[])
     })
     .group(Group::Background),
-    nightly("release", &[], |_| crate::run("cargo", build::RELEASE, &[])).group(Group::Background),
+    nightly("release", &[], |tier| optimised_program(tier).map(drop)).group(Group::Background),
     nightly("generated code", &[], |_| crate::generate(&["--check"])).group(Group::Background),
     nightly("specification", TLC, |_| specification()).group(Group::Background),
     nightly("workflows", &[&ACTIONLINT], |_| {
@@ -193,11 +220,11 @@ pub(super) static STEPS: &[Step] = &[
     nightly("chaos trace", TLC, |_| {
         interop("chaos", &["--trace", "--minutes", "0.3", "--seed", "2"])
     }),
-    nightly("package", &[&PACKAGING], |_| {
-        release::life_cycle::run(&build::program("debug", "roo"))
+    nightly("package", &[&PACKAGING], |tier| {
+        release::life_cycle::run(&tier.program())
     }),
-    nightly("image", &[&BUILDAH, &crate::tools::NETCAT], |_| {
-        release::test_image(&build::program("debug", "roo"))
+    nightly("image", &[&BUILDAH, &crate::tools::NETCAT], |tier| {
+        release::test_image(&tier.program())
     }),
     // The rounds are short enough for each configuration to have one.
     step("differential", APACHE, |_| {
@@ -234,6 +261,19 @@ pub(super) static STEPS: &[Step] = &[
     step("reads", &[], |_| interop("reads", &["--rounds", "20"])),
     step("words", &[&PYTHON], |_| interop("ops", &[])),
     nightly("website", &[&MDBOOK], |_| book::build()),
+    for_release("files debian", &[&DEBHELPER, &LINTIAN, &PACKAGING], |_| {
+        candidate::add("debian")
+    }),
+    for_release("files image", &[&BUILDAH], |_| candidate::add("image")),
+    for_release("files packages", &[&PYTHON, &JAVA, &MAVEN], |_| {
+        candidate::add("packages")
+    }),
+    for_release("files pom", &[&JAVA, &MAVEN], |_| candidate::add("pom")),
+    for_release("files chart", &[&HELM, &PYTHON], |_| {
+        candidate::add("chart")
+    }),
+    for_release("files book", &[&MDBOOK], |_| candidate::add("book")),
+    for_release("files crates", &[], |_| candidate::add("crates")),
     // The thread that saves backups has the lowest priority, so other steps would starve it.
     nightly("backup", &[&MINIO], |_| crate::interop(&["backup"])).group(Group::Exclusive),
     // On a busy machine, a server may release its clients because an election takes too long.
@@ -252,7 +292,58 @@ pub(super) static STEPS: &[Step] = &[
     })
     .group(Group::Exclusive),
     nightly("hosts with systems", HOSTS, |_| interop("hosts", &[])).group(Group::Exclusive),
-    nightly("parity", &[&IPROUTE], |_| parity()).group(Group::Exclusive),
+    nightly("parity", &[&IPROUTE], parity).group(Group::Exclusive),
+    for_release("system curator", APACHE, |_| system("Curator")),
+    for_release("system kafka", APACHE, |_| system("Kafka")),
+    for_release("system hbase", APACHE, |_| system("HBase")),
+    for_release("system solr", APACHE, |_| system("Solr")),
+    for_release("system flink", APACHE, |_| system("Flink")),
+    for_release("system pulsar", HOSTS, |_| system("Pulsar")),
+    for_release("faults 1", &[&IPROUTE], |_| faults("1")),
+    for_release("faults 2", &[&IPROUTE], |_| faults("2")),
+    for_release("faults 3", &[&IPROUTE], |_| faults("3")),
+    for_release("faults 4", &[&IPROUTE], |_| faults("4")),
+    for_release("figures single", APACHE, |_| {
+        figures(
+            "--rounds 2 --rows get-50x10,set-50x10,read90-50x10,create-50x10,create-8x1,\
+             tls-get-50x10,tls-set-50x10,fanout",
+        )
+    }),
+    for_release("figures ensemble", APACHE, |_| {
+        figures(
+            "--rounds 2 --rows ensemble-get-50x10,ensemble-set-50x10,ensemble-set-8x1,\
+             ensemble-create-50x10,sync-ensemble",
+        )
+    }),
+    for_release("figures cloud", APACHE, |_| {
+        figures("--warm-up 20 --rounds 2 --rows cloud-read90-50x10,cloud-set-50x10,cloud-set-8x1")
+    }),
+    for_release("figures volumes", APACHE, |_| {
+        figures("--seconds 1.25 --rows volumes-50x1,volumes-random,disk-bytes")
+    }),
+    for_release("figures links", APACHE, |_| {
+        figures("--seconds 1.25 --rows trips,sync-links,volumes-links-50x1,volumes-links-random")
+    }),
+    for_release("figures storms", APACHE, |_| {
+        figures("--rounds 1 --rows storm,ensemble-storm,ensemble-storm-restart")
+    }),
+    for_release("figures start", APACHE, |_| {
+        figures("--rounds 5 --rows start")
+    }),
+    for_release("figures backup", APACHE, |_| {
+        figures("--rounds 1 --rows backup")
+    }),
+    for_release("figures standard", APACHE, |_| figures("--standard")),
+    for_release("figures large", APACHE, |_| {
+        figures("--rounds 1 --rows large")
+    }),
+    for_release("figures catch-up", APACHE, |_| {
+        figures("--rounds 1 --rows large-catch-up")
+    }),
+    // It looks for memory that keeps growing, so it can't run in pieces.
+    for_release("soak", &[], |_| {
+        interop("chaos", &["--soak", "--minutes", "120", "--seed", "1"])
+    }),
 ];
 
 fn lints(tier: Tier) -> Result<()> {
@@ -268,18 +359,45 @@ fn interop(kind: &str, arguments: &[&str]) -> Result<()> {
 }
 
 fn tests(tier: Tier) -> Result<()> {
-    let roo = build::program("debug", "roo");
+    let roo = tier.program();
     let variables = [("ROOKEEPER_BIN", release::text(&roo)?)];
     let arguments = [&["--no-fail-fast"], tier.tested_packages()].concat();
     build::cargo("test", tier.features(), &arguments, &variables)
 }
 
-/// The whole parity suite, against Apache ZooKeeper's recorded results. It compares pauses, so it needs
-/// the program that we ship.
-fn parity() -> Result<()> {
+/// Builds an optimised `roo`, unless the release's own is being tested.
+fn optimised_program(tier: Tier) -> Result<PathBuf> {
+    if tier == Tier::Release {
+        return Ok(tier.program());
+    }
     crate::run("cargo", build::RELEASE, &[])?;
-    let roo = build::program("release", "roo");
-    let call = ["outages", "--server", "roo", "--jobs", "3"];
+    Ok(build::program("release", "roo"))
+}
+
+fn system(name: &str) -> Result<()> {
+    interop("systems", &[name])
+}
+
+/// A quarter of the two hours of faults.
+fn faults(seed: &str) -> Result<()> {
+    interop(
+        "chaos",
+        &["--production", "--minutes", "30", "--seed", seed],
+    )
+}
+
+/// Runs benchmarks, and writes their results to the documentation.
+fn figures(options: &str) -> Result<()> {
+    let call = format!("bench {options} --write");
+    crate::run_benchmark(&call.split(' ').collect::<Vec<_>>())
+}
+
+/// The whole parity suite, against Apache ZooKeeper's recorded results. It compares pauses, so it needs
+/// the program that we ship. The results of a release are written to the book.
+fn parity(tier: Tier) -> Result<()> {
+    let roo = optimised_program(tier)?;
+    let mut call = vec!["outages", "--server", "roo", "--jobs", "3"];
+    call.extend((tier == Tier::Release).then_some("--update"));
     build::run_built("interop", &call, &[("ROO", release::text(&roo)?)])
 }
 
@@ -300,12 +418,12 @@ fn simulation(tier: Tier) -> Result<()> {
         let call = [kind, &["--seed", "1", "--seeds", seeds]].concat();
         match tier {
             Tier::Submission => build::run_built("roo-sim", &call, &[])?,
-            Tier::Nightly => crate::sim(&call)?,
+            Tier::Nightly | Tier::Release => crate::sim(&call)?,
         }
     }
     match tier {
         Tier::Submission => Ok(()),
-        Tier::Nightly => crate::sim(&["--injected-bugs", "--check"]),
+        Tier::Nightly | Tier::Release => crate::sim(&["--injected-bugs", "--check"]),
     }
 }
 

@@ -121,10 +121,10 @@ fn build_with(release: &Release, options: &[&str]) -> Result<()> {
     let commit = output("git", &["rev-parse", "HEAD"])?;
     let time = jiff::Timestamp::from_second(release.epoch.parse()?)?;
     for (variant, suffix) in VARIANTS {
-        let tag = format!(
-            "{}:rookeeper:{VERSION}{suffix}",
-            archive(&release.out, ARCH, suffix)
-        );
+        let archive = archive(&release.out, ARCH, suffix);
+        // buildah doesn't overwrite the archive of an earlier attempt.
+        output("rm", &["-f", archive.trim_start_matches("docker-archive:")])?;
+        let tag = format!("{archive}:rookeeper:{VERSION}{suffix}");
         Buildah(&release.work).output(
             &[
                 &["build"],

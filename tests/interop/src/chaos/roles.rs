@@ -69,13 +69,23 @@ fn logged<'a>(servers: impl Iterator<Item = (usize, &'a Member)>) -> Option<Role
 
 /// The epoch in which a server currently serves, and whether it leads.
 fn role_of(log: &str) -> Option<(u64, bool)> {
-    let assert_fails = |line: &&str| {
-        ["elected leader for", "ms without a leader", "no leader:"]
-            .iter()
-            .any(|words| line.contains(words))
+    const FIRST_LEADER: &str = "elected leader (first start)";
+    let is_role_change = |line: &&str| {
+        [
+            "elected leader for",
+            FIRST_LEADER,
+            "ms after starting",
+            "ms without a leader",
+            "no leader:",
+        ]
+        .iter()
+        .any(|words| line.contains(words))
     };
-    let line = log.lines().rfind(assert_fails)?;
-    let epoch = line.split("epoch ").nth(1)?.split(' ').next()?;
+    let line = log.lines().rfind(is_role_change)?;
+    if line.contains(FIRST_LEADER) {
+        return Some((1, true));
+    }
+    let epoch = line.split("epoch ").nth(1)?.split([' ', ',']).next()?;
     Some((epoch.trim().parse().ok()?, line.contains("elected")))
 }
 
@@ -109,5 +119,11 @@ mod tests {
         let looks = "WARN no leader: server 2 stopped answering\n";
         assert_eq!(role_of(&[follows, warning].concat()), Some((7, false)));
         assert_eq!(role_of(&[follows, looks].concat()), None);
+        let joins = "INFO following server 2 in epoch 1, 9 ms after starting";
+        assert_eq!(role_of(joins), Some((1, false)));
+        assert_eq!(
+            role_of("INFO elected leader (first start)"),
+            Some((1, true))
+        );
     }
 }
