@@ -1,5 +1,5 @@
 //! Checks the documents for `cargo xtask tidy`: links must be valid, the book must contain all of
-//! its pages, and the Chinese README must have the same structure as the English one.
+//! its pages, and each Chinese page must have the same structure and code as its English original.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,6 +22,9 @@ pub(crate) fn check(files: &[String], errors: &mut Vec<String>) -> Result<()> {
         if name.starts_with(BOOK) || name == "ARCHITECTURE.md" {
             check_names(name, &text, errors);
         }
+        if let Some(stem) = name.strip_suffix(".zh-CN.md") {
+            check_translation(name, &read(&format!("{stem}.md"))?, &text, errors);
+        }
     }
     check_places(files, errors);
     let pages: Vec<&str> = files
@@ -30,7 +33,6 @@ pub(crate) fn check(files: &[String], errors: &mut Vec<String>) -> Result<()> {
         .filter(|name| name.ends_with(".md") && *name != "SUMMARY.md")
         .collect();
     check_summary(&read(&format!("{BOOK}/SUMMARY.md"))?, &pages, errors);
-    check_step(&read("README.md")?, &read("README.zh-CN.md")?, errors);
     Ok(())
 }
 
@@ -214,8 +216,9 @@ fn check_summary(summary: &str, pages: &[&str], errors: &mut Vec<String>) {
     }
 }
 
-/// Checks that both have headings of the same levels and the same code blocks, in the same order.
-fn check_step(english: &str, chinese: &str, errors: &mut Vec<String>) {
+/// Checks that the translation `name` has the heading levels and code blocks of its original, in
+/// the same order. Only the original's commands are run.
+fn check_translation(name: &str, english: &str, chinese: &str, errors: &mut Vec<String>) {
     let depths = |text: &str| -> Vec<usize> {
         prose(text)
             .filter_map(|(_, line)| heading(line))
@@ -223,18 +226,20 @@ fn check_step(english: &str, chinese: &str, errors: &mut Vec<String>) {
             .collect()
     };
     if depths(english) != depths(chinese) {
-        errors.push("README.zh-CN.md has other headings than README.md".into());
+        errors.push(format!(
+            "{name} and the English page have different headings"
+        ));
     }
     let (english, chinese) = (code(english), code(chinese));
     let differs = english.iter().zip(&chinese).find(|(en, zh)| en != zh);
     if let Some((en, _)) = differs {
         errors.push(format!(
-            "README.zh-CN.md has another block of code than README.md in place of {:?}",
+            "{name}: copy the English page's code block that begins with {:?}",
             en.lines().nth(1).unwrap_or_default()
         ));
     } else if english.len() != chinese.len() {
         errors.push(format!(
-            "README.zh-CN.md has {} blocks of code, README.md {}",
+            "{name} has {} code blocks, but the English page has {}",
             chinese.len(),
             english.len()
         ));
@@ -296,15 +301,21 @@ mod tests {
     fn a_translation_has_the_same_headings_and_code() {
         let english = "# A\n\n```\nroo ls /   # all\n```\n\n## B\n";
         let mut errors = Vec::new();
-        check_step(
+        check_translation(
+            "X",
             english,
             "# \u{7532}\n```\nroo ls / # \u{4e59}\n```\n## C\n",
             &mut errors,
         );
         assert_eq!(errors, Vec::<String>::new());
-        check_step(english, "# A\n```\nroo ls /x\n```\n## B\n", &mut errors);
-        check_step(english, "# A\n```\nroo ls /\n```\n# B\n", &mut errors);
-        check_step(english, "# A\n## B\n", &mut errors);
+        check_translation(
+            "X",
+            english,
+            "# A\n```\nroo ls /x\n```\n## B\n",
+            &mut errors,
+        );
+        check_translation("X", english, "# A\n```\nroo ls /\n```\n# B\n", &mut errors);
+        check_translation("X", english, "# A\n## B\n", &mut errors);
         assert_eq!(errors.len(), 3, "{errors:?}");
     }
 

@@ -60,6 +60,8 @@ pub(crate) fn run(arguments: &BookArgs) -> Result<()> {
     let only = arguments.only.as_deref().unwrap_or_default();
     let mut pages = vec![PathBuf::from("README.md")];
     find_pages(&root().join(BOOK), &mut pages)?;
+    // `cargo xtask tidy` checks that a translation has the same commands as its original.
+    pages.retain(|page| !page.to_string_lossy().ends_with(".zh-CN.md"));
     pages.retain(|page| page.to_string_lossy().contains(only));
     pages.retain(|page| {
         arguments

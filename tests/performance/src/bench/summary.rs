@@ -1,9 +1,10 @@
-//! The results that users see first: tables and a chart in the book.
+//! The results that users see first: tables in the book, and the figures and charts of the READMEs.
 
 use std::fs;
 
 use anyhow::{Context as _, Result};
 use roo_testkit::servers::root;
+use serde::Deserialize;
 
 use super::goals::{
     BINARY, CHANGES, FIRST_RESPONSE, P50, P99, PER_CPU, RATE, READ_P99, RSS_EMPTY, SESSIONS_LOST,
@@ -15,7 +16,33 @@ use super::table::number;
 use crate::chart::bars::{Comparison, Panel};
 
 const PAGE: &str = "docs/book/src/performance.md";
-const CHART: &str = "docs/book/src/performance/comparison.svg";
+
+/// The texts for each language. They have their own file because source files are ASCII.
+const READMES: &str = include_str!("../../readmes.json");
+
+/// The lines of [`VOLUMES`] that the READMEs show, in the order of the chart's panels.
+const HEADLINES: [(&str, &str); 3] = [
+    ("volumes-links-50x1", RATE),
+    ("volumes-links-random", P50),
+    ("volumes-links-random", P99),
+];
+
+/// The texts for one README and its chart.
+#[derive(Deserialize)]
+struct Texts {
+    /// The README's path.
+    readme: String,
+    /// How the README's line with the figures begins.
+    label: String,
+    /// The rest of that line. `{roo0}` and `{apache0}` stand for the values of the first panel.
+    figures: String,
+    /// The chart's path.
+    chart: String,
+    /// Each panel's title, and the line below it.
+    panels: [(String, String); HEADLINES.len()],
+    /// The line below the chart. `{cores}` stands for the machine's number of cores.
+    note: String,
+}
 
 /// A line of the table.
 struct Line {
@@ -23,24 +50,18 @@ struct Line {
     key: (&'static str, &'static str),
     title: &'static str,
     setup: &'static str,
-    is_in_chart: bool,
 }
 
 const fn line(key: (&'static str, &'static str), title: &'static str, setup: &'static str) -> Line {
-    Line {
-        key,
-        title,
-        setup,
-        is_in_chart: false,
-    }
+    Line { key, title, setup }
 }
 
 /// What most users run.
 #[rustfmt::skip]
 const VOLUMES: &[Line] = &[
-    line(("volumes-50x1", RATE), "Writes per second", "50 clients").in_chart(),
-    line(("volumes-50x1", P99), "Write latency, p99", "50 clients").in_chart(),
-    line(("volumes-random", P99), "Write latency, p99", "1,000 a second").in_chart(),
+    line(("volumes-50x1", RATE), "Writes per second", "50 clients"),
+    line(("volumes-50x1", P99), "Write latency, p99", "50 clients"),
+    line(("volumes-random", P99), "Write latency, p99", "1,000 a second"),
     line(("volumes-links-50x1", RATE), "Writes per second", "50 clients, 1 ms between the servers"),
     line(("volumes-links-random", P50), "Write latency, median", "1,000 a second, 1 ms between the servers"),
     line(("volumes-links-random", P99), "Write latency, p99", "1,000 a second, 1 ms between the servers"),
@@ -60,7 +81,7 @@ const CLOUD: &[Line] = &[
 /// The machine's own disk.
 #[rustfmt::skip]
 const LOCAL: &[Line] = &[
-    line(("get-50x10", PER_CPU), "Reads per CPU-second", "one server").in_chart(),
+    line(("get-50x10", PER_CPU), "Reads per CPU-second", "one server"),
     line(("tls-get-50x10", PER_CPU), "Reads per CPU-second", "one server, TLS"),
     line(("ensemble-get-50x10", PER_CPU), "Reads per CPU-second", "three servers"),
     line(("set-50x10", PER_CPU), "Writes per CPU-second", "one server"),
@@ -73,8 +94,8 @@ const LOCAL: &[Line] = &[
     line(("ensemble-set-8x1", P50), "Write latency, median", "three servers"),
     line(("ensemble-set-8x1", P99), "Write latency, p99", "three servers"),
     line(("fanout", P50), "Time to notify 1,000 watchers", "one server"),
-    line(("start", RSS_EMPTY), "Memory", "empty server").in_chart(),
-    line(("start", FIRST_RESPONSE), "Time to start", "empty server").in_chart(),
+    line(("start", RSS_EMPTY), "Memory", "empty server"),
+    line(("start", FIRST_RESPONSE), "Time to start", "empty server"),
     line(("start", BINARY), "Size of the program", "Apache's without the JVM"),
 ];
 
@@ -96,11 +117,6 @@ const STORM: &[Line] = &[
 ];
 
 impl Line {
-    const fn in_chart(mut self) -> Self {
-        self.is_in_chart = true;
-        self
-    }
-
     /// Formats a result with its unit.
     fn text(&self, value: f64) -> String {
         match self.key.1 {
@@ -122,9 +138,11 @@ impl Line {
     }
 }
 
-/// Makes the tables and the chart from the recorded results.
+/// Makes the tables, the charts and the READMEs' figures from the recorded results.
 pub(super) fn draw(record: &Record) -> Result<()> {
-    fs::write(root().join(CHART), chart(record)).context(CHART)?;
+    for (name, content) in readmes_and_charts(record)? {
+        fs::write(root().join(&name), content).context(name)?;
+    }
     page::put(PAGE, "summary", &tables(record))
 }
 
@@ -171,25 +189,51 @@ fn table(record: &Record, lines: &[Measured]) -> String {
     text
 }
 
-fn chart(record: &Record) -> String {
-    let mut lines = [VOLUMES, LOCAL]
-        .map(|lines| measured(record, lines))
-        .concat();
-    lines.retain(|(line, _)| line.is_in_chart);
-    let setup = "Writes of 1 KB go to three servers on emulated cloud volumes.";
-    let sources = sources(record, &lines);
-    let panels = lines.iter().map(|(line, values)| Panel {
-        title: line.title.to_owned(),
-        detail: format!("{}; {} is better", line.setup, line.better()),
+/// The path of each README and chart, and the content that it should have.
+fn readmes_and_charts(record: &Record) -> Result<Vec<(String, String)>> {
+    let volumes = measured(record, VOLUMES);
+    let mut lines = Vec::new();
+    for key in HEADLINES {
+        let found = volumes.iter().find(|(line, _)| line.key == key);
+        lines.push(*found.with_context(|| format!("{key:?} isn't recorded for both servers"))?);
+    }
+    let mut files = Vec::new();
+    for texts in serde_json::from_str::<Vec<Texts>>(READMES).context("readmes.json")? {
+        files.push((texts.chart.clone(), chart(record, &lines, &texts)));
+        files.push((
+            texts.readme.clone(),
+            readme(&lines, &texts).context(texts.readme)?,
+        ));
+    }
+    Ok(files)
+}
+
+fn readme(lines: &[Measured], texts: &Texts) -> Result<String> {
+    let mut new = format!("{}{}", texts.label, texts.figures);
+    for (index, (line, [roo, apache])) in lines.iter().enumerate() {
+        new = new.replace(&format!("{{roo{index}}}"), &line.text(*roo));
+        new = new.replace(&format!("{{apache{index}}}"), &line.text(*apache));
+    }
+    let page = fs::read_to_string(root().join(&texts.readme))?;
+    let old = page.lines().find(|line| line.starts_with(&texts.label));
+    let old = old.with_context(|| format!("no line begins with {:?}", texts.label))?;
+    Ok(page.replace(old, &new))
+}
+
+fn chart(record: &Record, lines: &[Measured], texts: &Texts) -> String {
+    let sources = sources(record, lines);
+    let machine = sources.machine();
+    let cores = machine.split(" cores").next().unwrap_or_default();
+    let panels = lines.iter().zip(texts.panels.clone());
+    let panels = panels.map(|((line, values), (title, detail))| Panel {
+        title,
+        detail,
         bars: values.map(|value| (value, line.text(value))),
     });
     let comparison = Comparison {
         names: sources.names(),
         panels: panels.collect(),
-        note: format!(
-            "Servers and load generator share {}. {setup}",
-            sources.machine()
-        ),
+        note: texts.note.replace("{cores}", cores),
     };
     comparison.svg()
 }
@@ -208,12 +252,13 @@ mod tests {
     }
 
     #[test]
-    fn the_book_shows_the_recorded_results() {
+    fn the_book_and_the_readmes_show_the_recorded_results() {
         let record = Record::read().unwrap();
-        let read = |name| fs::read_to_string(root().join(name)).unwrap();
-        assert!(
-            read(PAGE).contains(&tables(&record)) && read(CHART) == chart(&record),
-            "{PAGE} or its chart is out of date: run cargo run -p performance -- draw"
-        );
+        let read = |name: &str| fs::read_to_string(root().join(name)).unwrap();
+        let stale = "is out of date: run cargo run -p performance -- draw";
+        assert!(read(PAGE).contains(&tables(&record)), "{PAGE} {stale}");
+        for (name, content) in readmes_and_charts(&record).unwrap() {
+            assert!(read(&name) == content, "{name} {stale}");
+        }
     }
 }
