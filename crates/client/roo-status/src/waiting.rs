@@ -24,7 +24,8 @@ pub const RECOVER_ADVICE: &str = "If that is impossible, run `roo recover zoo.cf
 pub struct Waiting {
     /// The voters that don't take part in the election.
     pub missing: Vec<i64>,
-    /// The recovering voters. If no voter is missing, only those with the highest known position.
+    /// The recovering voters. If no voter is missing, only those that were most up to date, by
+    /// epoch and then by zxid, before they lost data.
     pub recovering: Vec<i64>,
     /// The highest zxid that any recovering voter is known to have had; `None` if all were empty.
     #[serde(with = "zxid")]

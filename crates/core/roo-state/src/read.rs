@@ -122,7 +122,8 @@ struct ReadContext<'a> {
     watches: &'a mut WatchTable,
     reader: Reader<'a>,
     checker: AclChecker<'a>,
-    /// How many nodes the request may still examine without returning them.
+    /// How many more nodes one of ClickHouse Keeper's extended reads may examine. A request that
+    /// needs more fails with `MARSHALLING_ERROR`.
     scan_budget: usize,
 }
 
@@ -216,7 +217,7 @@ impl ReadContext<'_> {
     }
 
     fn watch(&mut self, path: &str, wanted: bool, modes: Modes) -> Result<(), ErrorCode> {
-        // Compat: C-133 the memory for a connection's watches is limited.
+        // Compat: C-133 unlike Apache, this server limits the memory for a connection's watches.
         if wanted && !self.watches.add(self.reader.watcher, path, modes) {
             return Err(ErrorCode::SYSTEM_ERROR);
         }

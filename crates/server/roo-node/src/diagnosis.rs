@@ -8,7 +8,7 @@ use roo_status::waiting::{Voters, Waiting};
 use roo_zab::status::{Phase, Status};
 
 /// Describes what the election is waiting for, if recovering voters are the reason why there is no
-/// leader.
+/// leader. A voter is *recovering* if it may have lost data, and doesn't count towards a quorum.
 ///
 /// `unreachable` lists the servers that this one can't reach now. `zab` alone doesn't show them
 /// all, because it still counts a server that has voted and then stopped.
