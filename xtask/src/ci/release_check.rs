@@ -24,6 +24,20 @@ const EXCEPT_MEASUREMENTS: &[&str] = &[
     ":!tests/performance/results.json",
 ];
 
+/// Git's patterns for the files from which the program is built. A commit that only changes tests or
+/// documents keeps the program, so that all steps test the same one.
+const PROGRAM_SOURCES: &[&str] = &[
+    ".cargo",
+    "Cargo.*",
+    "crates",
+    "packaging/static.c",
+    "xtask/src/build.rs",
+    "xtask/src/release/platform.rs",
+    ":!*/testdata/*",
+    ":!*/tests/*",
+    ":!*/tests.rs",
+];
+
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let commit = output("git", &["rev-parse", "HEAD"])?;
     let mut results = Results::load(&candidate::dir(), &commit)?;
@@ -31,7 +45,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         print!("{}", results.report(&candidate::hashes()));
         return Ok(());
     }
-    if !candidate::program().exists() {
+    if !candidate::program().exists() || !results.archive_commit().is_some_and(has_same_program) {
         results.forget_files();
     }
     let due = plan(arguments, &mut results)?;
@@ -78,6 +92,16 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// Whether `commit` has the same [`PROGRAM_SOURCES`] as the current one.
+fn has_same_program(commit: &str) -> bool {
+    let diff = [
+        &["diff", "--name-only", commit, "HEAD", "--"],
+        PROGRAM_SOURCES,
+    ]
+    .concat();
+    output("git", &diff).is_ok_and(|files| files.is_empty())
+}
+
 /// Saves a result. The log of a failure is copied, because the next attempt overwrites it.
 fn save(results: &mut Results, outcome: &Outcome, verdict: Verdict) -> Result<()> {
     let failures = results.record(outcome.name, verdict, outcome.took.as_secs());
@@ -97,7 +121,7 @@ fn save(results: &mut Results, outcome: &Outcome, verdict: Verdict) -> Result<()
 /// must be rebuilt; the results of such files are forgotten.
 fn plan(arguments: &[String], results: &mut Results) -> Result<Vec<&'static Step>> {
     let is_named = |name: &str| arguments.iter().any(|it| it == name);
-    if is_named(ARCHIVE) || !results.has_current_archive() {
+    if is_named(ARCHIVE) {
         results.forget_files();
     }
     let names: Vec<String> = arguments.iter().flat_map(|it| expand(it)).collect();
@@ -126,8 +150,8 @@ fn expand(name: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// The plan at `commit`, after a run at the commit `old` that didn't complete the faults.
-    fn planned(commit: &str, arguments: &[&str]) -> String {
+    /// The plan after a run at an earlier commit that didn't complete the faults.
+    fn planned(arguments: &[&str]) -> String {
         let dir = tempfile::tempdir().unwrap();
         let mut results = Results::load(dir.path(), "old").unwrap();
         for step in STEPS.iter().filter(|it| it.name != "faults 4") {
@@ -139,7 +163,7 @@ mod tests {
         results.save("").unwrap();
 
         let arguments: Vec<String> = arguments.iter().map(|&it| it.to_owned()).collect();
-        let steps = plan(&arguments, &mut Results::load(dir.path(), commit).unwrap()).unwrap();
+        let steps = plan(&arguments, &mut Results::load(dir.path(), "new").unwrap()).unwrap();
         steps
             .iter()
             .map(|it| it.name)
@@ -149,27 +173,21 @@ mod tests {
 
     #[test]
     fn a_resumed_check_runs_only_what_has_not_passed() {
-        assert_eq!(
-            planned("old", &[]),
-            "build, clients, chart, faults 2, faults 4"
-        );
-        assert_eq!(planned("old", &["faults"]), "build, faults 2, faults 4");
+        assert_eq!(planned(&[]), "build, clients, chart, faults 2, faults 4");
+        assert_eq!(planned(&["faults"]), "build, faults 2, faults 4");
     }
 
     #[test]
     fn a_named_step_runs_again() {
-        assert_eq!(
-            planned("old", &["parity", "faults 1"]),
-            "build, parity, faults 1"
-        );
+        assert_eq!(planned(&["parity", "faults 1"]), "build, parity, faults 1");
     }
 
     #[test]
-    fn a_new_commit_rebuilds_the_files_and_keeps_the_other_results() {
-        assert_eq!(planned("new", &["parity"]), "build, archive, parity");
-        let all = planned("new", &[]);
+    fn a_new_archive_makes_the_other_files_due_and_keeps_the_other_results() {
+        assert_eq!(planned(&["files", "figures"]), "build");
+        let all = planned(&["archive", "files", "figures"]);
         assert!(
-            all.contains("files debian") && !all.contains("parity"),
+            all.contains("archive, files debian") && !all.contains("figures"),
             "{all}"
         );
     }

@@ -95,8 +95,10 @@ impl Results {
             .is_some_and(|it| it["verdict"] == Verdict::Passed.text())
     }
 
-    pub(super) fn has_current_archive(&self) -> bool {
-        self.has_passed(ARCHIVE) && self.steps[ARCHIVE]["commit"] == self.commit
+    /// The commit from which the archive was built, if there is an archive.
+    pub(super) fn archive_commit(&self) -> Option<&str> {
+        self.has_passed(ARCHIVE)
+            .then(|| field(&self.steps[ARCHIVE], "commit"))
     }
 
     /// The report in Markdown, with a row for every step.
@@ -118,9 +120,10 @@ impl Results {
             .iter()
             .map(|(text, count)| format!("{count} {text}"))
             .collect();
-        let files = if self.has_passed(ARCHIVE) {
-            let commit = field(&self.steps[ARCHIVE], "commit");
-            format!("SHA-256 of the files built from commit {commit}:\n\n```\n{hashes}```")
+        let files = if let Some(commit) = self.archive_commit() {
+            format!(
+                "SHA-256 of the files, whose program was built from commit {commit}:\n\n```\n{hashes}```"
+            )
         } else {
             "The files haven't been built.".to_owned()
         };
