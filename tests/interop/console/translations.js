@@ -7,12 +7,22 @@ import { fileURLToPath } from 'node:url';
 
 const ROOT = process.env.REPOSITORY ?? fileURLToPath(new URL('../../..', import.meta.url));
 const FILES = join(ROOT, 'crates/server/roo-http/files');
-const SOURCES = ['crates/server', 'crates/client/roo-status/src', 'crates/core/roo-zab/src'];
+const SOURCES = [
+  'crates/cli/roo-cli/src',
+  'crates/client/roo-status/src',
+  'crates/core',
+  'crates/os',
+  'crates/security',
+  'crates/server',
+  'crates/storage',
+];
 /** Every phrase in these files is part of an event, and needs a translation. */
 const EVENT_SOURCES = [
   'crates/server/roo-http/src/console/floods.rs',
   'crates/server/roo-server/src/admin/client_events.rs',
+  'crates/server/roo-server/src/admin/leaderless_warning.rs',
   'crates/server/roo-server/src/admin/server_events.rs',
+  'crates/server/roo-server/src/client/limit_warnings.rs',
   'crates/server/roo-server/src/replication/ensemble_events.rs',
 ];
 
@@ -46,12 +56,28 @@ async function eventProblems(source) {
     const plain = code.replace(/^\s*\/\/.*|\\\n\s*|count\(\w+, ".*"\)/gm, '');
     return [...plain.matchAll(/"([^"]*)"/g)].map(([, text]) => text).filter((text) => text.includes(' '));
   });
-  const untranslated = phrases.filter((text) => text.split(/\{.*?\}/).some((piece) => !patterns.includes(piece)));
+  const untranslated = phrases.filter((text) => text.split(/\{.*?\}|: /).some((piece) => !patterns.includes(piece)));
   const gone = Object.values((await load('incidents.js')).BEGINNINGS).filter((text) => !isWrittenBy(source, text));
   return [
     ...untranslated.map((text) => `zh-events.js: no translation: ${text}`),
     ...gone.map((text) => `incidents.js: the server no longer writes: ${text}`),
   ];
+}
+
+/**
+ * Finds calls of `warn!` and `error!` whose message has no pattern: the server keeps these log lines as events. A call
+ * such as `warn!("{text}")` has no words to check; add the file that builds its text to `EVENT_SOURCES`.
+ */
+async function logProblems(source) {
+  const shape = (text) => text.replace(/(\{.*?\})+/g, '{}');
+  const known = new Set((await entries('zh-events.js')).map(([key]) => shape(key)));
+  // The message is the first argument that is a string literal.
+  const calls = source.matchAll(/\b(?:warn|error)!\((?:(?:[^;"]|"[^"]*")*?,)??\s*"((?:\\.|[^"\\])*)"/g);
+  const messages = [...calls].map(([, text]) => text.replace(/\\(["\\])/g, '$1'));
+  assert(messages.length > 100, `found only ${messages.length} calls of warn! and error!`);
+  return messages
+    .filter((text) => /[a-z]/i.test(shape(text)) && !known.has(shape(text)))
+    .map((text) => `zh-events.js: no translation: ${text}`);
 }
 
 export async function checkTranslations() {
@@ -79,7 +105,7 @@ export async function checkTranslations() {
     }
   }
   for (const key of used) if (!translated.has(key)) problems.push(`no translation: ${key}`);
-  problems.push(...(await eventProblems(source)));
+  problems.push(...(await eventProblems(source)), ...(await logProblems(source)));
   assert(problems.length === 0, `\n${problems.join('\n')}`);
 }
 

@@ -48,7 +48,7 @@ function placeholderSource(name) {
   if (name === '_') return String.raw`\S+`;
   if (name.startsWith('servers')) return `(?<${name}>${SERVERS})`;
   if (name === 'client') return String.raw`(?<client>\S+(?: \(.+?\))?)`;
-  return name === 'text' ? '(?<text>.+?)' : String.raw`(?<${name}>\S+)`;
+  return /^(text|path)/.test(name) ? `(?<${name}>.+?)` : String.raw`(?<${name}>\S+)`;
 }
 
 /** The server's sentences as regular expressions, each with its translation. */
@@ -67,9 +67,10 @@ function translatePhrase(text, depth) {
       .replace(' and ', ' 和 ')}`;
   const [pattern, chinese] = patterns.find(([pattern]) => pattern.test(text)) ?? [];
   if (!pattern) return text;
+  const translate = (phrases) => phrases.map((phrase) => translatePhrase(phrase, depth + 1)).join('；');
   const values = Object.entries(pattern.exec(text).groups ?? {}).map(([name, value]) => [
     name,
-    /^(text|state|kind|servers)/.test(name) ? translatePhrase(value, depth + 1) : value,
+    /^(text|state|kind|servers)/.test(name) ? translate(name === 'texts' ? value.split('; ') : [value]) : value,
   ]);
   return fill(chinese, Object.fromEntries(values));
 }
@@ -93,7 +94,9 @@ export function fromServer(text) {
 /** Translates an event, or returns `null` if no pattern matches. The `name=value` fields of a log line are kept. */
 export function fromEvent(text) {
   if (!isChinese) return text;
-  for (const message of [text, text.replace(/ [a-z_]+=.*/, '')]) {
+  // The first `name=value` may still be part of the message.
+  const fields = [...text.matchAll(/ [a-z_]+=/g)].slice(0, 2);
+  for (const message of [...fields.map(({ index }) => text.slice(0, index)), text]) {
     const chinese = translatePhrase(message, 0);
     if (chinese !== message) return chinese + text.slice(message.length);
   }

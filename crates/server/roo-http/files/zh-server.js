@@ -1,7 +1,8 @@
 // Chinese for sentences that the server writes in English, without their final period. The first match counts.
 //
-// A placeholder matches one word, except `{text}`, which matches anything, and `{servers}`, which matches `server 1` or
-// `servers 1, 2 and 3`. `{text}`, `{state}` and `{kind}` are translated in turn. `{_}` is a word that Chinese leaves out.
+// A placeholder matches one word, except `{text}` and `{path}`, which match anything, and `{servers}`, which matches
+// `server 1` or `servers 1, 2 and 3`. `{text}`, `{state}` and `{kind}` are translated in turn, and so is each part of
+// `{texts}` between semicolons. A second `{text}` is `{text2}`. `{_}` is a word that Chinese leaves out.
 
 export default {
   // The health summary
@@ -221,6 +222,8 @@ export default {
   '{servers}: {text} expires in {time}': '{servers}：{text}将在 {time} 后过期',
   'the certificate of the client {text} has expired': '客户端 {text} 的证书已过期',
   'the certificate of the client {text} expires in {time}': '客户端 {text} 的证书将在 {time} 后过期',
+  '{text} has expired: {text2}': '{text}已过期：{text2}',
+  '{text} expires in {time}: {text2}': '{text}将在 {time} 后过期：{text2}',
   'the certificate for {text}': '面向{text}的证书',
   clients: '客户端',
   'other servers': '其他服务器',
@@ -256,13 +259,13 @@ export default {
   'a client that can read an ephemeral node can take over the session of its owner':
     '能读取临时节点的客户端可以接管其所有者的会话',
   'unless you need to be able to roll back to Apache ZooKeeper, {text}': '如果不需要回退到 Apache ZooKeeper，请{text}',
-  'server {name}: open to unauthorized access: {open}': '服务器 {name} 存在未授权访问风险：{open}',
+  'server {name}: open to unauthorized access: {texts}': '服务器 {name} 存在未授权访问风险：{texts}',
   'only ACLs and firewalls protect the data': '数据仅受 ACL 和防火墙保护',
   'change these settings, and restart the server': '修改这些设置并重启服务器',
   'change these settings, or, once all members run RooKeeper, secure the ensemble with `roo init --adopt zoo.cfg` on one host and `roo join TOKEN --adopt zoo.cfg` on the others':
     '修改这些设置；或在所有成员都运行 RooKeeper 后，在一台主机上运行 `roo init --adopt zoo.cfg`，在其余主机上运行 `roo join TOKEN --adopt zoo.cfg`',
-  'once `roo status` shows no clients on the plain port, remove clientPort from {file} and restart the server':
-    '待 `roo status` 显示明文端口已无客户端后，从 {file} 中删除 clientPort 并重启服务器',
+  'once `roo status` shows no clients on the plain port, remove clientPort from {file} (and any clientPortAddress), and restart the server':
+    '待 `roo status` 显示明文端口已无客户端后，从 {file} 中删除 clientPort 和 clientPortAddress（如有）并重启服务器',
   'set secretSessionPasswords=true and restart the server': '设置 secretSessionPasswords=true 并重启服务器',
   "run RooKeeper on all members, and remove secretSessionPasswords=false if it's set":
     '让所有成员都运行 RooKeeper，并删除 secretSessionPasswords=false（如果已设置）',
