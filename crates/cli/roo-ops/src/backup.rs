@@ -374,7 +374,7 @@ fn diff(arguments: DiffArguments, global_options: &ConnectArguments) -> Result<(
             let mut other = source.clone();
             if *path != source.path {
                 // `--logs` and `--ensemble` only apply to the first backup.
-                (other.logs, other.ensemble) = (None, None);
+                (other.options.logs, other.options.ensemble) = (None, None);
                 other.path.clone_from(path);
             }
             let moment = arguments.other_at.unwrap_or(Moment::Latest);

@@ -19,7 +19,7 @@ use roo_proto::ids::Zxid;
 use roo_store::data_dir::files_dir;
 use roo_store::disk::Disk;
 use roo_store::file_name::{Compression, SnapshotFile};
-use roo_store::replaced_files::lacks_lost_logs;
+use roo_store::replaced_files::lacks_its_logs;
 
 use self::continuous::ContinuousBackup;
 use crate::encryption::KeyArguments;
@@ -44,13 +44,9 @@ impl MomentArguments {
     }
 }
 
-/// Where a backup is, and how to decrypt it.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct BackupSource {
-    /// A snapshot, a directory with snapshots and logs, such as a copy of a dataDir, or a continuous
-    /// backup: a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
-    #[arg(id = "backup", value_name = "BACKUP")]
-    pub(crate) path: PathBuf,
+/// What it may take to find the data of a backup, besides its path.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct SourceArguments {
     /// The directory with the logs, if dataLogDir is set
     #[arg(long, value_name = "DIR")]
     pub(crate) logs: Option<PathBuf>,
@@ -61,6 +57,17 @@ pub(crate) struct BackupSource {
     /// Use the data of this ensemble, if a continuous backup has several; `roo backup check` lists them
     #[arg(long, value_name = "ID")]
     pub(crate) ensemble: Option<String>,
+}
+
+/// Where a backup is, and how to decrypt it.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct BackupSource {
+    /// A snapshot, a directory with snapshots and logs, such as a copy of a dataDir, or a continuous
+    /// backup: a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
+    #[arg(id = "backup", value_name = "BACKUP")]
+    pub(crate) path: PathBuf,
+    #[command(flatten)]
+    pub(crate) options: SourceArguments,
     #[command(flatten)]
     pub(crate) keys: KeyArguments,
 }
@@ -100,22 +107,20 @@ impl BackupSource {
     pub(crate) fn trusted(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
-            logs: None,
-            credentials: None,
-            ensemble: None,
+            options: SourceArguments::default(),
             keys: KeyArguments::for_trusted_files(),
         }
     }
 
     /// Opens the source as a continuous backup; `None` if it's a snapshot file or a data directory.
     pub(crate) fn open_continuous(&self) -> Result<Option<ContinuousBackup>> {
-        let (credentials, ensemble) = (self.credentials.as_deref(), self.ensemble.as_deref());
-        ContinuousBackup::open(&self.path, credentials, ensemble)
+        let credentials = self.options.credentials.as_deref();
+        ContinuousBackup::open(&self.path, credentials, self.options.ensemble.as_deref())
     }
 
     /// The directories with the snapshots and with the logs.
     pub(crate) fn dirs(&self) -> (PathBuf, PathBuf) {
-        let logs = self.logs.as_ref().unwrap_or(&self.path);
+        let logs = self.options.logs.as_ref().unwrap_or(&self.path);
         (files_dir(&self.path), files_dir(logs))
     }
 
@@ -160,8 +165,9 @@ impl BackupSource {
             .with_context(|| format!("cannot read {}", self.path.display()))?;
         if metadata.is_dir() {
             ensure!(
-                self.logs.is_some() || !lacks_lost_logs(disk.as_ref(), &self.path),
-                "{} has no logs: add --logs with the directory of the same name in dataLogDir",
+                self.options.logs.is_some() || !lacks_its_logs(disk.as_ref(), &self.path),
+                "{} has no logs: add --logs with the directory of the same name in dataLogDir. If \
+                 there is none, name the newest snapshot file instead",
                 self.path.display()
             );
             return Ok(self.history(&disk).state_at(moment)?);

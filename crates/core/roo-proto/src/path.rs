@@ -91,6 +91,12 @@ pub fn split_at_name(path: &str) -> Option<(&str, &str)> {
     Some((path.get(..at)?, path.get(at + 1..)?))
 }
 
+/// The path of a node's parent. For `/`, and for text without a '/', it's `/`.
+#[must_use]
+pub fn parent(path: &str) -> &str {
+    split(path).map_or("/", |(parent, _)| parent)
+}
+
 /// The path of a child.
 #[must_use]
 pub fn join(parent: &str, name: &str) -> String {

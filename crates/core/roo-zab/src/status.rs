@@ -1,7 +1,9 @@
-//! The status for `srvr`, `mntr`, logs and tests. The protocol itself doesn't use it.
+//! What Zab, the election and replication protocol, reports about this server for `srvr`, `mntr`,
+//! logs and tests. No decision of the protocol depends on it.
 //!
 //! A new *timeline* begins when an ensemble continues from a history that may lack acknowledged
-//! writes, as after a restore. A *position* is a server's current epoch and last zxid.
+//! writes, as after a restore. A *position* is a server's current epoch and last zxid. A
+//! *recovering* voter may have lost data, and counts towards no quorum.
 
 use alloc::vec::Vec;
 
@@ -101,8 +103,6 @@ pub struct Status {
     pub synced_followers: usize,
     /// The number of this leader's synchronised observers.
     pub synced_observers: usize,
-    /// The number of this leader's learners that aren't synchronised yet.
-    pub syncing: usize,
     /// Whether this leader is waiting for the target of a leadership transfer.
     pub transferring: bool,
     /// Number of voters in the active ensemble. Java: `quorum_size`.

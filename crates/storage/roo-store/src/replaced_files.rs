@@ -174,12 +174,12 @@ fn names(disk: &dyn Disk, dir: &DataDir, reasons: &[Reason], since: &str) -> Vec
     names.into_iter().collect()
 }
 
-/// Whether `dir` has only the snapshots of a history with lost writes. Its logs are in a directory
-/// of the same name in `dataLogDir`.
+/// Whether `dir` is a history that a server has moved aside, and has no logs. If `dataLogDir` is
+/// set, the logs are in a directory of the same name there.
 #[must_use]
-pub fn lacks_lost_logs(disk: &dyn Disk, dir: &Path) -> bool {
+pub fn lacks_its_logs(disk: &dyn Disk, dir: &Path) -> bool {
     let name = dir.file_name().and_then(|name| name.to_str());
-    name.is_some_and(|name| date_of(name, Reason::Lost).is_some())
+    name.is_some_and(|name| Reason::ALL.iter().any(|&it| date_of(name, it).is_some()))
         && branch_point(disk, dir).is_none()
         && crate::file_name::list_logs(disk, dir).is_ok_and(|logs| logs.is_empty())
 }

@@ -1,5 +1,8 @@
 //! Reads continuous backups, which servers write to a directory or object storage. The required
 //! snapshots and logs are downloaded into a temporary directory, and read from there.
+//!
+//! One destination can hold the backups of several ensembles. They are told apart by their *cluster
+//! ids*: random numbers that identify each ensemble's data.
 
 use std::fs;
 use std::path::Path;
@@ -224,10 +227,10 @@ mod tests {
         };
         source.for_each_history(range, None, &mut work).unwrap();
         assert_eq!(ends.len(), 2);
-        source.ensemble = Some("2222".into());
+        source.options.ensemble = Some("2222".into());
         let contents = source.read(Moment::Latest).unwrap();
         assert_eq!(contents.state.last_zxid(), ends[1]);
-        source.ensemble = Some("3".into());
+        source.options.ensemble = Some("3".into());
         let error = source.read(Moment::Latest).unwrap_err().to_string();
         assert!(error.contains("no ensemble"), "{error}");
     }

@@ -20,7 +20,7 @@ use roo_shell::terminal;
 use serde_json::{Value, json};
 
 use super::{Report, json as as_json, text};
-use crate::backup_source::BackupSource;
+use crate::backup_source::{BackupSource, SourceArguments};
 use crate::encryption::KeyArguments;
 
 /// The server's audit log, in its data directory.
@@ -46,15 +46,8 @@ pub(super) struct ShowArguments {
     /// [default: this host's after `roo init`, otherwise data]
     #[arg(long, value_name = "DIR|URL")]
     data_dir: Option<PathBuf>,
-    /// The directory with the logs, if dataLogDir is set
-    #[arg(long, value_name = "DIR")]
-    logs: Option<PathBuf>,
-    /// File with the credentials for object storage, as for `roo backup`
-    #[arg(long, value_name = "FILE")]
-    credentials: Option<PathBuf>,
-    /// Only show changes of this ensemble, if a continuous backup has several
-    #[arg(long, value_name = "ID")]
-    ensemble: Option<String>,
+    #[command(flatten)]
+    source: SourceArguments,
     /// Audit log to look up clients in; can be repeated, since each server has its own [default:
     /// audit.log in the dataDir]
     #[arg(long, value_name = "FILE")]
@@ -93,11 +86,11 @@ impl ShowArguments {
         let mut report = Report::new(out, self.json, self.keys.disk()?);
         check_path(&self.node)?;
         let (path, logs) = super::server_directories(self.data_dir.as_deref())?;
+        let mut options = self.source.clone();
+        options.logs = options.logs.or(logs);
         let source = BackupSource {
             path,
-            logs: self.logs.clone().or(logs),
-            credentials: self.credentials.clone(),
-            ensemble: self.ensemble.clone(),
+            options,
             keys: self.keys.clone(),
         };
         let (range, zxid) = match self.at {
@@ -118,7 +111,7 @@ impl ShowArguments {
         let Some(oldest) = logs_start else {
             let when = self.at.map_or("", |_| " from that time");
             let is_data_dir = source.path.join(roo_store::data_dir::VERSION_DIR).is_dir();
-            let hint = match is_data_dir && source.logs.is_none() {
+            let hint = match is_data_dir && source.options.logs.is_none() {
                 true => "; with a dataLogDir, name both directories: --data-dir and --logs",
                 false => "",
             };

@@ -1,4 +1,6 @@
-//! `roo log lost`: prints the records that a server has kept aside because its ensemble lacks them.
+//! `roo log lost`: prints the transactions that a server had logged, but that its ensemble has
+//! discarded. The server keeps them in directories named `version-2.lost-DATE`, so that operators
+//! can find out which writes were lost.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -12,7 +14,7 @@ use roo_store::disk::OsDisk;
 use roo_store::file_name::list_logs;
 use roo_store::log::MAX_PAYLOAD;
 use roo_store::log::reader::FileReader;
-use roo_store::replaced_files::{branch_point, lacks_lost_logs, lost_directories};
+use roo_store::replaced_files::{branch_point, lacks_its_logs, lost_directories};
 use serde_json::json;
 
 use super::{Report, json as as_json, log};
@@ -63,7 +65,7 @@ impl LostArguments {
 fn print_directory(dir: &Path, report: &mut Report<'_>) -> Result<()> {
     let (logs, after) = (list_logs(&OsDisk, dir)?, branch_point(&OsDisk, dir));
     ensure!(
-        !lacks_lost_logs(&OsDisk, dir),
+        !lacks_its_logs(&OsDisk, dir),
         "{} has no logs: if dataLogDir is set, name it with --data-dir",
         dir.display()
     );

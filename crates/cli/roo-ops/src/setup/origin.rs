@@ -1,4 +1,5 @@
-//! What the first host begins with: a new CA or the operator's, and the data of a backup.
+//! Determines what `roo init` starts an ensemble with: a new certificate authority (CA) or one that
+//! the operator supplies, and optionally the data of a backup.
 //!
 //! It also builds the first registry: the list of CAs, hosts and client certificates that the
 //! ensemble trusts.
@@ -18,7 +19,7 @@ use roo_shell::failure::Failure;
 use roo_shell::terminal;
 use roo_tls::pki::{Authority, HostKey};
 
-use crate::backup_source::{BackupSource, MomentArguments};
+use crate::backup_source::{BackupSource, MomentArguments, SourceArguments};
 use crate::cert::rotate::ensemble_authority;
 use crate::encryption::KeyArguments;
 
@@ -46,15 +47,8 @@ pub(super) struct OriginArguments {
     from_backup: Option<PathBuf>,
     #[command(flatten)]
     when: MomentArguments,
-    /// The directory with the backup's logs, if dataLogDir was set
-    #[arg(long, value_name = "DIR")]
-    logs: Option<PathBuf>,
-    /// File with the credentials for object storage
-    #[arg(long, value_name = "FILE")]
-    credentials: Option<PathBuf>,
-    /// Use the data of this ensemble, if a continuous backup has several
-    #[arg(long, value_name = "ID")]
-    ensemble: Option<String>,
+    #[command(flatten)]
+    source: SourceArguments,
     #[command(flatten)]
     keys: KeyArguments,
 }
@@ -106,15 +100,16 @@ impl OriginArguments {
         let paths = [
             ("--ca", &self.ca),
             ("--from-backup", &self.from_backup),
-            ("--logs", &self.logs),
+            ("--logs", &self.source.logs),
         ];
         let paths = paths
             .into_iter()
             .filter_map(|(name, path)| Some(format!("{name} {}", path.as_ref()?.display())));
+        let ensemble = self.source.ensemble.as_ref();
         let moment = Some(self.when.moment()).filter(|it| *it != Moment::Latest);
         paths
             .chain(moment.map(|it| format!("--at {it}")))
-            .chain(self.ensemble.as_ref().map(|it| format!("--ensemble {it}")))
+            .chain(ensemble.map(|it| format!("--ensemble {it}")))
             .collect()
     }
 
@@ -125,9 +120,7 @@ impl OriginArguments {
         };
         let source = BackupSource {
             path,
-            logs: self.logs.clone(),
-            credentials: self.credentials.clone(),
-            ensemble: self.ensemble.clone(),
+            options: self.source.clone(),
             keys: self.keys.clone(),
         };
         // Restoring an earlier point in time must not undo later revocations.

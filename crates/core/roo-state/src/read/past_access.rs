@@ -1,4 +1,6 @@
-//! Decides whether a client may see a past change, in the change feed or as a replayed watch event.
+//! Decides whether ACLs allow a client to see a past change. That is checked when the server
+//! replays the watch events that a client has missed, and when a client asks for the changes after
+//! a zxid (the *change feed*).
 //!
 //! The client needs the permission both at the time of the change and now; for a deleted node, its
 //! last ACL counts as the current one. It must also be allowed to list the node's ancestors up to
@@ -74,7 +76,7 @@ impl PastAccess<'_> {
             if path.len() <= root.len() && self.has_survived(path) {
                 return true;
             }
-            path = path::split(path).map_or("/", |(parent, _)| parent);
+            path = path::parent(path);
             if !self.permits(path, PERM_READ) {
                 return false;
             }

@@ -1,4 +1,5 @@
-//! Collects the [`Status`] from the current role.
+//! Collects the [`Status`] that monitoring shows, as in `srvr` and `mntr`, from the server's
+//! current role in Zab: in an election, leading, or following a leader.
 
 use alloc::vec::Vec;
 
@@ -21,7 +22,6 @@ impl Zab {
             links: Vec::new(),
             synced_followers: 0,
             synced_observers: 0,
-            syncing: 0,
             transferring: false,
             quorum_size: self.server.membership.active.voters().count(),
             recovering: log.recovering,
@@ -53,7 +53,7 @@ impl Zab {
                 status.links = leader.links(&self.server).collect();
                 for link in &status.links {
                     match (link.synced, link.observer) {
-                        (false, _) => status.syncing += 1,
+                        (false, _) => {}
                         (true, false) => status.synced_followers += 1,
                         (true, true) => status.synced_observers += 1,
                     }

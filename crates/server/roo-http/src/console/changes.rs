@@ -8,13 +8,14 @@ use roo_client::subtree::{self, Atomicity, Change};
 use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision, Version};
 use roo_proto::acl::{Acl, PERM_ADMIN, PERM_READ};
 use roo_proto::ids::SessionId;
+use roo_proto::path::parent;
 use roo_server::access::Principal;
 use roo_server::admin::command::{AuthorizeError, Command, SESSION_KILL, SNAPSHOT_BEGIN};
 use roo_state::access::permits;
 use roo_telemetry::audit::line::Outcome;
 use serde::{Deserialize, Serialize};
 
-use super::tree::{Stat, find, parent};
+use super::tree::{Stat, find};
 use super::{Console, ConsoleError};
 use crate::gateway;
 

@@ -17,7 +17,6 @@ use tokio::task::spawn_blocking;
 use super::clients::Client;
 use super::load::{HISTORY_MS, LoadReport, Scope, busiest, highest};
 use super::peer_query::PeerQuery;
-use super::tree::parent;
 use super::visibility::may_discover;
 use super::{Console, ConsoleError, tree};
 
@@ -227,7 +226,7 @@ impl Console {
         let node = tree::find(&state, principal, root)?;
         let row = |path: &str| {
             let node = tree::find(&state, principal, path).ok()?;
-            let is_child = path != root && parent(path) == root;
+            let is_child = path != root && path::parent(path) == root;
             let load = || {
                 loads
                     .get(state.tree.name(node))

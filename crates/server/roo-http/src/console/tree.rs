@@ -341,8 +341,3 @@ impl Permission {
         }
     }
 }
-
-/// The parent of a path.
-pub(super) fn parent(path: &str) -> &str {
-    roo_proto::path::split(path).map_or("/", |(parent, _)| parent)
-}

@@ -14,7 +14,7 @@ use roo_history::history::{END, History};
 use roo_history::replay::Replay;
 use roo_proto::acl::{Acl, PERM_READ};
 use roo_proto::ids::{SessionId, Zxid};
-use roo_proto::path::is_under;
+use roo_proto::path::{is_under, parent};
 use roo_server::access::Principal;
 use roo_server::storage::load_settings;
 use roo_state::access::permits;
@@ -25,9 +25,8 @@ use roo_store::error::StoreError;
 use serde::Serialize;
 
 use super::changes::acl_or_open;
-use super::tree::{self, parent};
 use super::visibility::{ProtectedDeletions, may_discover};
-use super::{Console, ConsoleError};
+use super::{Console, ConsoleError, tree};
 
 /// The maximum bytes of data and ACLs in one restore.
 const MAX_RESTORED_BYTES: usize = 64 * 1024 * 1024;

@@ -7,7 +7,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use roo_base::limits;
 use roo_proto::acl::PERM_READ;
 use roo_proto::ids::Zxid;
-use roo_proto::path::is_under;
+use roo_proto::path::{is_under, parent};
 use roo_server::access::Principal;
 use roo_state::access::permits;
 use roo_state::state::State;
@@ -15,7 +15,6 @@ use roo_state::tree::NodeId;
 
 use super::Console;
 use super::history::ChangeKind;
-use super::tree::parent;
 
 /// The maximum number of paths that [`ProtectedDeletions`] remembers.
 const MAX_PROTECTED_NODES: usize = 2_000_000;

@@ -206,9 +206,10 @@ fn lost_snapshots_are_not_restored_without_their_logs() {
     {
         fs::remove_file(lost.join(name)).unwrap();
     }
-    roo(
-        &cluster[0],
-        &["restore", lost.to_str().unwrap(), "/", "--dry-run"],
-    )
-    .refused(1, "add --logs");
+    let restore = |dir: &str| roo(&cluster[0], &["restore", dir, "/", "--dry-run"]);
+    let lost = lost.to_str().unwrap();
+    restore(lost).refused(1, "add --logs");
+    let retired = lost.replace(".lost-", ".retired-");
+    fs::rename(lost, &retired).unwrap();
+    restore(&retired).refused(1, "add --logs");
 }

@@ -224,7 +224,8 @@ impl Copier {
     /// Makes the target's nodes at `paths` equal to the source's, parents first. Returns how many
     /// differed.
     async fn sync_nodes(&self, paths: BTreeSet<String>) -> Result<usize, Failure> {
-        let mut parents: BTreeSet<String> = paths.iter().map(|path| parent(path)).collect();
+        let mut parents: BTreeSet<String> =
+            paths.iter().map(|it| path::parent(it).to_owned()).collect();
         let mut levels: Vec<Vec<String>> = Vec::new();
         for path in paths {
             let depth = depth(&path);
@@ -351,12 +352,6 @@ impl Copier {
     pub(super) async fn close(self) {
         let _ = futures_util::join!(self.source.close(), self.target.close());
     }
-}
-
-fn parent(path: &str) -> String {
-    path::split(path)
-        .map_or("/", |(parent, _)| parent)
-        .to_owned()
 }
 
 /// Prefixes a failure's message with the side that caused it: "source" or "target".
