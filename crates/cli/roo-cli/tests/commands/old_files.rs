@@ -2,35 +2,41 @@
 //!
 //! Each directory has `/app`, which was set to the numbers 0 to 29 with 300 digits each.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::support::process::{Server, configured};
+use crate::support::process::{Server, configured, roo};
 use crate::support::{Output, args, command, copy};
 
+fn files_of(version: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("testdata")
+        .join(version)
+}
+
 #[test]
-fn data_directories_of_version_0_4_0_open_and_lose_only_their_obsolete_files() {
+fn data_directories_of_all_releases_open_and_lose_only_their_obsolete_files() {
     let key = format!("encryption.keyCommand=echo {:064}\n", 1);
-    for (name, settings) in [("member", ""), ("encrypted", &key)] {
-        let dir = configured(settings);
-        copy(
-            &Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("testdata/0.4.0")
-                .join(name),
-            &dir.path().join("data"),
-        );
-        let obsolete = ["data/changes", "data/console-undo"].map(|it| dir.path().join(it));
-        std::fs::create_dir(&obsolete[1]).unwrap();
-        std::fs::write(obsolete[1].join("snapshot.1d"), "").unwrap();
-        assert!(obsolete.iter().all(|it| it.exists()));
-        let server = Server::of(dir.path());
-        let roo = |line: &str| {
-            Output::of(&mut command(
-                &server.address.to_string(),
-                dir.path(),
-                &args(line),
-            ))
-        };
-        roo("get /app").assert_out(&format!("{:0300}", 29));
-        assert!(!obsolete.iter().any(|it| it.exists()), "{name}");
+    for version in ["0.4.0", "0.5.0"] {
+        for (name, settings) in [("member", ""), ("encrypted", &key)] {
+            let dir = configured(settings);
+            copy(&files_of(version).join(name), &dir.path().join("data"));
+            let obsolete = ["data/changes", "data/console-undo"].map(|it| dir.path().join(it));
+            if version == "0.4.0" {
+                std::fs::create_dir(&obsolete[1]).unwrap();
+                std::fs::write(obsolete[1].join("snapshot.1d"), "").unwrap();
+                assert!(obsolete.iter().all(|it| it.exists()));
+            }
+            let server = Server::of(dir.path());
+            let mut get = command(&server.address.to_string(), dir.path(), &args("get /app"));
+            Output::of(&mut get).assert_out(&format!("{:0300}", 29));
+            assert!(!obsolete.iter().any(|it| it.exists()), "{version}/{name}");
+        }
     }
+}
+
+#[test]
+fn a_continuous_backup_of_version_0_5_0_can_be_read() {
+    let backup = files_of("0.5.0").join("backup");
+    Output::of(roo().args(["backup", "show"]).arg(backup).arg("/app"))
+        .assert_out(&format!("{:0300}", 29));
 }
