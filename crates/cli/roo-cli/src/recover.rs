@@ -1,5 +1,5 @@
-//! `roo recover`: says what would be lost if an ensemble or a server continued with the data that is
-//! left, asks, and makes it continue.
+//! `roo recover`: makes an ensemble or a server that has lost data continue with the data that is
+//! left. It first shows what would be lost, and asks the operator to confirm.
 //!
 //! [`ensemble`] handles a running server, and [`stopped`] one that refuses to start.
 

@@ -1,4 +1,7 @@
 //! `roo console`: serves a server's web console on this machine, through a session on its client port.
+//!
+//! Each connection of the browser gets a *tunnel*: its bytes travel to and from the server inside
+//! admin commands. So the server's admin port needn't be reachable.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

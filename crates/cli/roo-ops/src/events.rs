@@ -1,4 +1,5 @@
-//! `roo events`: what has happened in an ensemble. One server gathers the events of all.
+//! `roo events`: lists what has happened in an ensemble, such as elections, expired sessions and
+//! warnings. The command asks one server, which gathers the events of all servers.
 
 use clap::Args;
 use roo_backup::moment::Moment;

@@ -1,4 +1,6 @@
-//! `roo init` and `roo join`, except for running the server.
+//! `roo init` sets up the first host of an ensemble that has its own certificate authority (CA),
+//! and `roo join` adds a host to it. This module does everything except run the server, which
+//! `roo-cli` does.
 //!
 //! Both prepare the host's directory, whose last file is `zoo.cfg`. Once the server runs, [`finish`]
 //! does what the file `pending.json` still lists. Each step can be interrupted and repeated.

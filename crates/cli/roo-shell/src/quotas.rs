@@ -1,5 +1,5 @@
-//! Gives copies the quotas of their originals. Quotas are stored by path below `/zookeeper`, so they
-//! don't come along with the nodes.
+//! Copies the quotas of a subtree, for commands that copy its nodes, such as `cp`, `export` and
+//! `import`. Quotas are stored by path below `/zookeeper`, so they don't come along with the nodes.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Runs a session on tokio: one task owns the socket, the timer and the session's state machine,
-//! which makes all decisions.
+//! The *driver* does a client session's I/O on tokio. One task owns the socket, the timer and the
+//! session's state machine. It reports what happens to the state machine, which makes all
+//! decisions, and carries out the actions that it returns.
 
 use std::collections::HashMap;
 use std::future::pending;

@@ -1,4 +1,6 @@
-//! Watch events, and the channels that deliver them.
+//! Watch events, and the channels that deliver them from the session to the application. The same
+//! kinds of events describe the changes in a *feed*: RooKeeper's stream of every change in a
+//! subtree.
 
 use std::any::Any;
 use std::fmt;

@@ -1,6 +1,7 @@
-//! The connection between callers and the driver of a session. Callers send commands and wait. The
-//! driver takes the commands out of the [`Hub`] as [`Event`]s for its [`crate::session::Session`],
-//! and passes the session's [`Notice`]s back to the hub. Nothing here needs a runtime.
+//! The *hub* connects the application's calls with the *driver*, the task that does a session's
+//! I/O. Callers send commands and wait. The driver takes the commands out of the [`Hub`] as
+//! [`Event`]s for its [`crate::session::Session`], and passes the session's [`Notice`]s, such as
+//! replies and watch events, back to the hub. Nothing here needs an async runtime.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;

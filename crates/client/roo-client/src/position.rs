@@ -1,4 +1,5 @@
-//! A position in the change feed, and its text form.
+//! A *position* says how far a client has read the change feed, RooKeeper's stream of every change
+//! in a subtree. An application can save it as text, and resume from it later.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! Identifies one state of a node's data or ACL.
+//! A *revision* identifies one state of a node's data or ACL, so that a client can make a write
+//! conditional on the node being unchanged since it was read.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! [`ClientTls`] and its builder.
+//! The client's TLS settings, [`ClientTls`], and their builder.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The events of a server, and how those of all servers become one timeline.
+//! The events that a server records for operators, such as elections, ended sessions and warnings.
+//! The events of all servers are merged into a *timeline*: one list, sorted by time.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -3,7 +3,8 @@
 //! `roo doctor`, `roo migrate` and the web console show it, in different detail.
 //!
 //! The verdict must not claim more than the probes show. The probing client may reach only some of
-//! the servers, so a server that doesn't answer it may still be serving other clients.
+//! the servers, so a server that doesn't answer it may still be serving other clients. A
+//! *recovering* server runs, but may have lost data, and so counts towards no quorum.
 
 mod finding;
 mod group;

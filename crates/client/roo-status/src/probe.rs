@@ -1,6 +1,8 @@
 //! Fetches a server's status with four-letter words, for `roo` and the web console. RooKeeper
 //! returns the complete status in reply to `peer`. For Apache ZooKeeper, a partial status is
 //! assembled from `srvr`, `mntr` and `conf`, as far as the server's whitelist allows them.
+//!
+//! A *recovering* server is empty or may have lost data, and waits to get the data from a leader.
 
 use std::collections::BTreeMap;
 use std::fmt;

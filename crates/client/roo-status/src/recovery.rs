@@ -1,4 +1,7 @@
 //! What a server reports about damage to its data, and about its recovery.
+//!
+//! A server that may have lost acknowledged writes is *recovering*: it counts towards no quorum
+//! until it has the leader's data, or an operator accepts the loss with `roo recover`.
 
 use roo_proto::recovery::Cause;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,6 @@
 //! The responses to the admin commands on the client port (`roo_proto::admin`), which `roo` reads.
+//!
+//! A *tenant* is an application with limits of its own: a subtree, or all clients with an identity.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

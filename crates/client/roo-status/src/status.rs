@@ -3,6 +3,9 @@
 //! ZooKeeper, [`crate::probe`] fills in as much as it can.
 //!
 //! Every field is optional in the JSON, so that different versions can read each other's status.
+//!
+//! A *recovering* voter may have lost data, and counts towards no quorum until it has a leader's
+//! data.
 
 use std::fmt;
 

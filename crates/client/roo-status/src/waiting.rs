@@ -2,6 +2,10 @@
 //! *recovering*, which means that they may have lost data and don't count towards a quorum.
 //!
 //! The server's log and `roo status` both print this explanation.
+//!
+//! A *position* is a server's current epoch and last zxid; the higher it is, the more up to date
+//! the server. Even with all voters present, the election is blocked if a recovering voter once had
+//! a higher position than the candidate, because the candidate may then lack acknowledged writes.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,5 +1,9 @@
 //! The leader's end of a link to an Apache ZooKeeper follower or observer: decodes the learner's
 //! packets into our messages, and encodes our messages as Apache's packets.
+//!
+//! It's used while this server leads an ensemble that also has Apache servers, as in a migration.
+//! An Apache learner without data is treated as *recovering*: it may have lost writes that it had
+//! acknowledged.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,5 +1,7 @@
 //! The learner's end of a link to an Apache ZooKeeper leader: decodes the leader's packets into our
 //! messages, and encodes our messages as Apache's packets.
+//!
+//! It's used while this server follows or observes an Apache server, as in a migration.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

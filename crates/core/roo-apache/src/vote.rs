@@ -1,5 +1,6 @@
 //! Converts leader election messages (notifications) between Apache ZooKeeper's format and
-//! `roo_zab`'s.
+//! `roo_zab`'s. It's used when both kinds of servers are in one ensemble. A *round* is the number
+//! of an election (Java: `electionEpoch`).
 
 use alloc::format;
 use alloc::string::String;

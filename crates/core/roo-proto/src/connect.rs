@@ -1,4 +1,5 @@
-//! The handshake records, which are sent without request or reply headers.
+//! The handshake: the first packet in each direction on a client's connection, which creates or
+//! resumes a session. Unlike later packets, these have no request or reply header.
 
 use alloc::vec::Vec;
 

@@ -35,7 +35,7 @@ macro_rules! words {
 }
 
 words! {
-    // Compat: C-220 Apache has no such word.
+    // Compat: C-220 in differences.md: Apache has no such word.
     /// The version of ClickHouse Keeper's protocol.
     Apiv = b"apiv",
     /// The configuration.
@@ -65,7 +65,7 @@ words! {
     /// Whether the process is alive.
     Ruok = b"ruok",
     /// The server's status in its ensemble.
-    // Compat: C-70 Apache has no such word.
+    // Compat: C-70 in differences.md: Apache has no such word.
     Peer = b"peer",
     /// The server in brief.
     Srvr = b"srvr",

@@ -1,4 +1,6 @@
-//! The ancestry of a transaction history, which shows whether one history contains another.
+//! The *lineage* of a server's transaction history: a list of its latest epochs. When a server
+//! joins a leader, their lineages show whether the leader has all of the server's records, or
+//! whether acknowledged writes may have been lost.
 //!
 //! Zxids can't show that: servers that are restored or emptied use them again for other
 //! transactions. So each leader gives its epoch a random token, and two records are only the same

@@ -375,8 +375,8 @@ pub fn decode(op: i32, body: &[u8], max_length: usize) -> RequestResult<Request<
             Ok(Some(token)) => Request::Sasl { token },
             _ => return Err(BadRequest::Fatal),
         },
-        // Compat: C-130 deleteContainer checks no ACL, so only the leader's own cleanup may request
-        // it.
+        // Compat: C-130 in differences.md: deleteContainer checks no ACL, so only the leader's own
+        // cleanup may request it.
         _ => return Err(BadRequest::Unknown),
     })
 }

@@ -1,5 +1,6 @@
-//! RooKeeper's extension for tools that copy or restore nodes (ADR 0066). It adds what ZooKeeper's
-//! transactions can express, but its requests can't:
+//! RooKeeper's extension of the client protocol for tools that copy or restore nodes (ADR 0066).
+//! With ZooKeeper's requests, a tool can't set a node's version or its counter for sequential
+//! children, nor tell that a node is a container or has a time to live. These operations can:
 //!
 //! - [`KeeperOp::RaiseVersion`](crate::keeper::KeeperOp::RaiseVersion) and
 //!   [`KeeperOp::RaiseSequence`](crate::keeper::KeeperOp::RaiseSequence), as parts of an

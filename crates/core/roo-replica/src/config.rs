@@ -1,4 +1,4 @@
-//! The replica's settings.
+//! The settings of a replica, the state machine that orders and answers one server's requests.
 
 use roo_proto::settings::ReadMode;
 use roo_state::prepare::PrepareRules;

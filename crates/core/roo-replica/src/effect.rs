@@ -1,6 +1,7 @@
-//! Effects: the output of a replica. The caller (the server or the simulator) can execute each one
-//! immediately, because an effect that depends on a write is emitted only after the event that
-//! reports the write as durable.
+//! Effects: the actions that a replica requests from its caller (the server or the simulator). A
+//! replica is the state machine that orders and answers one server's requests, and does no I/O
+//! itself. The caller can execute each effect immediately, because one that depends on a write is
+//! emitted only after the event that reports the write as durable.
 //!
 //! The *read index* is the zxid that a linearizable read must see.
 

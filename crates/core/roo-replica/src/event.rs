@@ -1,4 +1,6 @@
-//! Events: the input of a replica.
+//! Events: the input of a replica, the state machine that orders and answers one server's requests.
+//! A replica does no I/O, so its caller (the server or the simulator) reports as an event whatever
+//! clients, other servers and the disk have done.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

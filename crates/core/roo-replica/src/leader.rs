@@ -1,7 +1,9 @@
 //! The replica's leader role: handles learners' forwarded writes, syncs and read-index requests,
 //! and grants leases (see [`crate::lease`]). Replication itself is in `roo_zab`.
 //!
-//! The *read index* is the zxid that a linearizable read must see.
+//! The *read index* is the zxid that a linearizable read must see. A *lease* is the time for which
+//! a server may keep serving its clients without hearing from a leader. To confirm that it still
+//! leads, the leader sends a numbered *round* of pings, and waits for a quorum to answer.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -314,7 +316,8 @@ impl Leader {
 
     /// Proposes the configured ensemble if it differs from the active one, and enough servers have
     /// it in their configuration files. The change is an ordinary reconfig transaction.
-    // Compat: C-100 Apache's servers each use their configured ensemble without agreeing on it.
+    // Compat: C-100 in differences.md: Apache's servers each use their configured ensemble without
+    // agreeing on it.
     pub(crate) fn change_ensemble(&mut self, state: &State, server: &mut Server) {
         if let Some(next) = server.zab.as_deref().and_then(Zab::desired_ensemble) {
             self.propose_ensemble(next, state, server);

@@ -2,7 +2,8 @@
 //! to the leader, and handles its answers.
 //!
 //! A *lease* is the time for which a server may keep serving its clients without hearing from a
-//! leader. The *read index* is the zxid that a linearizable read must see.
+//! leader. The *read index* is the zxid that a linearizable read must see. Reads that share one
+//! request for it form a numbered *round*.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;

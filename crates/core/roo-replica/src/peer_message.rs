@@ -3,7 +3,7 @@
 //! separate connection and may overtake the others.
 //!
 //! A *lease* is the time for which a server may keep serving its clients without hearing from a
-//! leader.
+//! leader. A *slice* is one part of a snapshot that the leader sends.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,4 +1,6 @@
-//! Turns writes into transactions and proposes them.
+//! Turns clients' writes into transactions, on a leader or a standalone server. Each write is
+//! validated, gets the next zxid, and is *proposed*: sent to the log and to any followers. The
+//! server's own changes, such as ending an expired session, take the same path.
 
 use bytes::Bytes;
 use roo_proto::acl::Id;
@@ -111,7 +113,7 @@ impl Proposer {
     /// ended. The transaction shows the previous owner that it must not send the session's
     /// requests again, and ensures that a client is only told that its session has expired once the
     /// expiry is committed. Returns false if this leader can't assign zxids any more.
-    // Compat: C-234 Apache ZooKeeper resumes a session without a transaction.
+    // Compat: C-234 in differences.md: Apache ZooKeeper resumes a session without a transaction.
     pub(crate) fn resume_session(
         &mut self,
         (session, timeout_ms): (SessionId, i32),

@@ -1,4 +1,7 @@
-//! The interface of a replica. It passes each event to the server's role.
+//! The *replica*: the state machine that orders one server's requests, tracks its sessions, and
+//! applies committed writes. It does no I/O: the server or the simulator passes events to it, and
+//! executes the effects that it returns. This file passes each event to the code for the current
+//! role, such as leader, learner (follower or observer) or standalone server.
 
 mod check;
 mod commit;
@@ -71,7 +74,7 @@ impl Replica {
 
     /// Creates a server without an ensemble that can't write. It serves reads to all clients, and
     /// its sessions don't expire.
-    // Compat: C-115 Apache ZooKeeper crashes when its disk is full.
+    // Compat: C-115 in differences.md: Apache ZooKeeper crashes when its disk is full.
     #[must_use]
     pub fn read_only(config: Config, state: &State, now: Time) -> Self {
         let mut this = Self::new(config, RoleState::ReadOnly, None, now);
@@ -488,7 +491,8 @@ impl Replica {
     /// Handles a suspension of the process, for example because its VM was migrated or short of
     /// memory. Packets that arrived in the meantime are still unread, so clients and other servers
     /// only seem to be silent.
-    // Compat: C-142 Apache ZooKeeper expires the sessions that were silent during the pause.
+    // Compat: C-142 in differences.md: Apache ZooKeeper expires the sessions that were silent
+    // during the pause.
     fn on_process_pause(&mut self, passed_ms: u64) {
         self.server.resumed_at = self.server.now;
         // Part of the pause still counts. Otherwise, sessions would never expire if pauses are

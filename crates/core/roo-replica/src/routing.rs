@@ -1,4 +1,5 @@
-//! Decides whether an I/O thread serves a request itself or passes it to the replica.
+//! Decides for each client request whether the I/O thread that has received it serves it, or passes
+//! it to the *replica*: the state machine, on another thread, that puts writes in order.
 //!
 //! The *read index* is the zxid that a linearizable read must see.
 

@@ -1,7 +1,9 @@
 //! The part of a replica's state that exists in every role: sessions, the queue of pending
 //! requests, the lease, Zab, and the effects produced so far.
 //!
-//! The *read index* is the zxid that a linearizable read must see.
+//! The *lease* is the time for which this server may keep serving its clients without hearing from
+//! a leader. The *read index* is the zxid that a linearizable read must see; reads that share one
+//! request for it form a numbered *round*.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -98,7 +98,7 @@ impl SessionKeys {
     }
 
     /// The id of a new session.
-    // Compat: C-141 the id is unpredictable.
+    // Compat: C-141 in differences.md: the id is unpredictable.
     pub(crate) fn next_id(&mut self) -> SessionId {
         self.issued += 1;
         let [a, b, c, d, e, f, g, h, ..] = hash(&self.seed, &[&self.issued.to_be_bytes()]);

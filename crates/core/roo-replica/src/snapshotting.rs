@@ -156,7 +156,8 @@ impl SnapshotSchedule {
     /// Whether the end of an interval should trigger a snapshot. Waiting until the log is as large
     /// as a snapshot means that snapshots at most double the bytes written. The wait ends earlier
     /// if disk space is short, or at half of `bytes_limit`.
-    // Compat: C-349 Apache ZooKeeper's interval doesn't depend on the size of the tree.
+    // Compat: C-349 in differences.md: Apache ZooKeeper's interval doesn't depend on the size of
+    // the tree.
     pub(crate) fn is_worthwhile(&self) -> bool {
         self.logged >= self.with_jitter(self.snapshot_bytes.min(self.log_limits.soft_bytes))
             || (self.bytes_limit > 0 && self.logged > self.bytes_limit / 2)

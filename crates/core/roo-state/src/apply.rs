@@ -281,7 +281,8 @@ impl State {
     /// wraps around, so replaying an old transaction can't lead to duplicate sequence numbers.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         let current = self.tree.persisted(parent).cversion;
-        // Compat: C-224 the counter wraps around, where Apache ZooKeeper's stays at `i32::MAX`.
+        // Compat: C-224 in differences.md: the counter wraps around, where Apache ZooKeeper's stays
+        // at `i32::MAX`.
         let overflows = cversion == NEXT_CVERSION && current == i32::MAX;
         let cversion = if cversion == NEXT_CVERSION {
             current.wrapping_add(1)

@@ -4,6 +4,10 @@
 //!
 //! The buffer isn't replicated: each server records what it applies, and keeps it in memory. Events and
 //! the nodes' content have separate limits, so that large values don't evict the events that watches need.
+//!
+//! Changes are stored and evicted in *segments* of consecutive transactions; a full segment is
+//! *sealed*, and takes no more. A transaction's *fingerprint* tells it apart from another one with
+//! the same zxid, which can exist after a backup is restored.
 
 mod acl_history;
 mod content;

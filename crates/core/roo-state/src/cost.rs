@@ -1,4 +1,5 @@
-//! What data costs in memory. The memory limit and the quotas of tenants both use these numbers.
+//! Estimates how much memory data takes. These numbers are used for the server's memory limit, and
+//! for the quotas of *tenants* (applications with limits of their own).
 //!
 //! A cost is an upper estimate in bytes. It includes what a node needs later: when it's changed, listed,
 //! written to a snapshot, or deleted.

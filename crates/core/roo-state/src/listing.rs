@@ -137,8 +137,8 @@ impl EphemeralSearch {
         let matches_all = matches!(prefix.trim_matches(|letter| letter <= ' '), "" | "/");
         let prefix = if matches_all { "" } else { prefix };
         let add = |path: &[u8]| {
-            // Compat: C-132 the reply's size is limited. Each path repeats its ancestors' names, so
-            // the list can be far larger than the tree.
+            // Compat: C-132 in differences.md: the reply's size is limited. Each path repeats its
+            // ancestors' names, so the list can be far larger than the tree.
             self.is_too_long |=
                 self.paths.len() + path.len() > state.rules.reads.max_response_bytes;
             if !self.is_too_long {

@@ -1,6 +1,8 @@
 //! Turns requests into transactions, on the leader. All checks that can refuse a write happen here,
 //! in the same order as in Apache ZooKeeper, against the applied state and the overlay of pending
 //! changes. A refusal becomes a transaction too. Java: `PrepRequestProcessor`.
+//!
+//! The *overlay* holds the changes of earlier requests that are prepared but not yet applied.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -180,7 +182,8 @@ fn prepare_checked(
         scan_budget: MAX_SCANNED_NODES,
         permissions: PermissionCache::default(),
     };
-    // Compat: C-81 a transaction that is too long is refused before it reaches any log.
+    // Compat: C-81 in differences.md: a transaction that is too long is refused before it reaches
+    // any log.
     let checked = check(&mut preparer).and_then(|txn| {
         if txn.size_bound() > rules.max_txn_bytes {
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -299,7 +302,8 @@ impl Preparer<'_> {
             4 => NodeKind::Container,
             _ => return Err(ErrorCode::BAD_ARGUMENTS),
         };
-        // Compat: C-04 a createTTL with another mode and a negative TTL crashes a Java server.
+        // Compat: C-04 in differences.md: a createTTL with another mode and a negative TTL crashes
+        // a Java server.
         let is_ttl = matches!(kind, NodeKind::Ttl(_));
         if create.op == op_code::CREATE_TTL && !is_ttl && !in_multi {
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -341,7 +345,8 @@ impl Preparer<'_> {
         quota::check_text(&full_path, create.data)?;
         quota::check(self.state, &self.overlay.usage, &full_path, op)?;
         self.reserve_node(&full_path, bytes, &acl, kind)?;
-        // Compat: C-224 the counter wraps around, where Apache ZooKeeper's stays at `i32::MAX`.
+        // Compat: C-224 in differences.md: the counter wraps around, where Apache ZooKeeper's stays
+        // at `i32::MAX`.
         let next = parent.stat.cversion.wrapping_add(1);
         let overflows = next == i32::MIN && self.overlay.may_overflow;
         if next > parent.stat.cversion || overflows {
@@ -687,7 +692,8 @@ impl Preparer<'_> {
         if !self.rules.close_session_lists_paths {
             return None;
         }
-        // Compat: C-79 Apache ZooKeeper always lists the paths. The nodes are deleted either way.
+        // Compat: C-79 in differences.md: Apache ZooKeeper always lists the paths. The nodes are
+        // deleted either way.
         let mut budget = self.rules.max_listed_bytes;
         let mut paths = Vec::new();
         let pending = pending.iter().map(|path| path.to_string());

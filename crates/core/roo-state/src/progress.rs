@@ -1,4 +1,6 @@
-//! Calls a callback during long loops, so that a busy server can show that it hasn't failed.
+//! Calls a callback during long loops, such as over the operations of a large multi. The server
+//! uses it to send heartbeats meanwhile, so that the other servers don't conclude that it has
+//! failed.
 
 use alloc::sync::Arc;
 use core::fmt;

@@ -131,10 +131,10 @@ pub(crate) fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCod
     };
     let is_valid = match data {
         // Limit: the counts are parsed and written again with each change below the quota.
-        // Compat: C-131 Apache ZooKeeper accepts any length.
+        // Compat: C-131 in differences.md: Apache ZooKeeper accepts any length.
         Some(text) if text.len() > MAX_TEXT => false,
         _ if subject.is_empty() => false,
-        // Compat: C-260 limits in /zookeeper/quotaX would apply to /X.
+        // Compat: C-260 in differences.md: limits in /zookeeper/quotaX would apply to /X.
         _ if !subject.starts_with('/') => limits_target.is_none(),
         Some(text) => StatsTrack::parse(text).is_some_and(|it| !it.values.contains_key("")),
         None => false,
@@ -148,7 +148,7 @@ pub(crate) fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCod
 ///
 /// # Errors
 /// QUOTA_EXCEEDED; MARSHALLING_ERROR if the limits or counts are malformed.
-// Compat: C-225 Apache ZooKeeper only counts the applied changes.
+// Compat: C-225 in differences.md: Apache ZooKeeper only counts the applied changes.
 pub(crate) fn check(
     state: &State,
     pending: &PendingUsage,
@@ -162,7 +162,8 @@ pub(crate) fn check(
     let Some(limits) = state.tree.find(&limits_path(prefix)) else {
         return Ok(());
     };
-    // Compat: C-261 "/ /a" counts towards the quota of "/a", whose ACL doesn't protect it.
+    // Compat: C-261 in differences.md: "/ /a" counts towards the quota of "/a", whose ACL doesn't
+    // protect it.
     if !path::is_under(path, prefix) && (delta.nodes > 0 || delta.bytes > 0) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
@@ -306,7 +307,8 @@ impl State {
     }
 
     fn add_quota(&mut self, subject: &str) {
-        // Compat: C-60 limits on the root have no effect; they crash a Java server.
+        // Compat: C-60 in differences.md: limits on the root have no effect; they crash a Java
+        // server.
         if let Some(prefix) = normalise_path(subject) {
             self.quotas.prefixes.insert(prefix.as_str().into());
             self.read_service_limits(&prefix);
@@ -350,7 +352,8 @@ impl State {
         let Some(node) = self.tree.find(&stats) else {
             return;
         };
-        // Compat: C-05 malformed counts are reset to zero; they crash a Java server.
+        // Compat: C-05 in differences.md: malformed counts are reset to zero; they crash a Java
+        // server.
         let mut counts = self
             .tree
             .data(node)

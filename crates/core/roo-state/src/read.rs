@@ -1,5 +1,10 @@
-//! Read requests. Replies are written directly from the applied state to the output buffer, and a
-//! read also registers its watch. Java: `FinalRequestProcessor`.
+//! Serves clients' read requests, such as getData, exists and getChildren, and registers their
+//! watches. Replies are written directly from this server's tree to the output buffer. Java:
+//! `FinalRequestProcessor`.
+//!
+//! The reads that ClickHouse Keeper adds to the protocol can visit many nodes. So each request has
+//! a *scan budget*, a limit on the nodes that it examines, which keeps it from blocking writes for
+//! long.
 
 use core::ops::Range;
 
@@ -217,7 +222,8 @@ impl ReadContext<'_> {
     }
 
     fn watch(&mut self, path: &str, wanted: bool, modes: Modes) -> Result<(), ErrorCode> {
-        // Compat: C-133 unlike Apache, this server limits the memory for a connection's watches.
+        // Compat: C-133 in differences.md: unlike Apache, this server limits the memory for a
+        // connection's watches.
         if wanted && !self.watches.add(self.reader.watcher, path, modes) {
             return Err(ErrorCode::SYSTEM_ERROR);
         }
@@ -491,8 +497,8 @@ fn set_watches(
             }
             let node = tree.find(path);
             let may_read = |node| checker.permits(tree.acl_id(node), PERM_READ);
-            // Compat: C-272 without READ the watch is always set, or checkWatches would show
-            // whether the node has changed.
+            // Compat: C-272 in differences.md: without READ the watch is always set, or
+            // checkWatches would show whether the node has changed.
             if let Some(event) = missed(node).filter(|_| node.is_none_or(may_read)) {
                 reply::watch_event(out, Zxid(-1), event, path);
             } else if !watches.add(reader.watcher, path, modes) {

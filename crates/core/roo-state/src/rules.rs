@@ -1,4 +1,5 @@
-//! The settings of the state machine.
+//! The settings that determine how requests read and change the tree. They include the size of the
+//! *change buffer*, in which a server keeps its latest changes for clients that have missed them.
 
 use roo_proto::acl::Id;
 

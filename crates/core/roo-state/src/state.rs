@@ -1,4 +1,9 @@
-//! The replicated state: the tree and the sessions.
+//! The replicated state: the tree and the sessions, which every server builds by applying the same
+//! transactions.
+//!
+//! The state also holds the *change buffer*, which isn't replicated. It keeps the latest changes
+//! for clients that have missed them, and a *fingerprint* of each transaction, because a zxid alone
+//! is ambiguous after a restore.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;

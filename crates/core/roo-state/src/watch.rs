@@ -5,7 +5,7 @@
 //! server. It doesn't check ACLs: the caller drops events that a connection isn't allowed to see.
 //!
 //! Java has separate tables for data and child watches. Here, there is one table with a set of
-//! modes for each path and watcher.
+//! modes for each path and watcher. A *meter* counts the watches that share a quota.
 
 mod filter;
 mod meters;

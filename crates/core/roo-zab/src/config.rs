@@ -1,4 +1,5 @@
-//! The operator's settings, and the state recovered from disk.
+//! What Zab, the election and replication protocol, needs when a server starts: the operator's
+//! settings, and the state recovered from disk.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

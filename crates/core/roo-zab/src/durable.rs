@@ -6,7 +6,9 @@
 //!
 //! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
 //! zxids name the same records. A new *timeline* begins when an ensemble continues from a history
-//! that may lack acknowledged writes, as after a restore.
+//! that may lack acknowledged writes, as after a restore. A *recovering* server may have lost data,
+//! and counts towards no quorum; it's *forced* once an operator has accepted the loss with
+//! `roo recover`. A *position* is an epoch and a last zxid.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;

@@ -1,4 +1,6 @@
-//! Effects: the output of the Zab state machine. The caller executes them immediately and in order.
+//! Effects: the actions that Zab, the election and replication protocol, requests from its caller,
+//! such as sending a message or writing to the log. Zab does no I/O itself. The caller executes the
+//! effects immediately and in order.
 //!
 //! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
 //! zxids name the same records.

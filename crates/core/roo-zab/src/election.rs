@@ -12,6 +12,9 @@
 //! whose history is behind a learner's. So if this module acts early on a hint, the worst result is
 //! a delay. The exception is the vote of a server that may have lost data; see `recovery` and
 //! `pending_list`. Java: `FastLeaderElection`.
+//!
+//! Such a server is called *recovering*. It's *forced* once an operator has accepted the loss with
+//! `roo recover`.
 
 mod ensembles;
 mod pending_list;

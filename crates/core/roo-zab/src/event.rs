@@ -1,4 +1,9 @@
-//! Events: the input of the Zab state machine.
+//! Events: the input of Zab, the election and replication protocol. Zab does no I/O, so its caller
+//! reports as an event that a message has arrived, a write has reached the disk, or time has
+//! passed.
+//!
+//! A *link* is the connection between a leader and a learner (a follower or an observer). A *lease*
+//! is the time for which a server may keep serving its clients without hearing from a leader.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -6,7 +6,7 @@
 //! [`crate::Event::ForceRecovery`]. An ordinary election follows. ADR 0058 has the reasons.
 //!
 //! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
-//! history.
+//! history. Histories are compared by *position*: the current epoch, and then the last zxid.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;

@@ -1,4 +1,6 @@
-//! The recent history in memory, and the decision how to bring a learner up to date.
+//! Keeps the latest records of a server's *history*, its sequence of transactions, in memory (the
+//! *window*). When a follower or observer connects, the leader decides here how to bring it up to
+//! date: with records from the window or from the log, by truncating its log, or with a snapshot.
 
 use alloc::collections::VecDeque;
 

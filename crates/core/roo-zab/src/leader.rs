@@ -13,7 +13,9 @@
 //! Java: `Leader`, `LearnerHandler`.
 //!
 //! A new *timeline* begins when an ensemble continues from a history that may lack acknowledged
-//! writes, as after a restore.
+//! writes, as after a restore. A *lineage* lists a history's epochs, each with a random token, so
+//! that histories can be compared. Pings are sent in numbered *rounds*; a quorum's answers confirm
+//! that this server still leads.
 
 mod admission;
 mod broadcast;

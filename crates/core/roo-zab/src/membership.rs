@@ -98,7 +98,8 @@ impl Membership {
         }
     }
 
-    // Compat: C-230 Apache's leader passes on 0.0.0.0, at which the others can't reach it.
+    // Compat: C-230 in differences.md: Apache's leader passes on 0.0.0.0, at which the others can't
+    // reach it.
     /// The initial ensemble for a leader to propose: the active one with `version`, and with this
     /// server's wildcard address replaced by one that the others can connect to.
     pub(crate) fn initial_ensemble(&self, version: i64) -> Ensemble {
@@ -168,8 +169,9 @@ impl Membership {
     }
 
     /// Whether these servers form a quorum of both the active and the proposed ensemble.
-    // Compat: C-73 unlike in Apache ZooKeeper, a new epoch needs both quorums, too. Otherwise its
-    // leader could truncate records that only the new ensemble's voters have committed.
+    // Compat: C-73 in differences.md: unlike in Apache ZooKeeper, a new epoch needs both quorums,
+    // too. Otherwise its leader could truncate records that only the new ensemble's voters have
+    // committed.
     pub(crate) fn has_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
         self.ensembles()
             .all(|ensemble| quorum::is_quorum(ensemble, &has))
@@ -185,7 +187,8 @@ impl Membership {
         self.ensembles().any(|ensemble| ensemble.is_voter(id))
     }
 
-    // Compat: C-73 Apache ZooKeeper also elects servers that only vote in a proposed ensemble.
+    // Compat: C-73 in differences.md: Apache ZooKeeper also elects servers that only vote in a
+    // proposed ensemble.
     /// Whether a server can become leader: it needs a vote with a weight above zero in the active
     /// ensemble. Servers that haven't seen a proposed ensemble don't know its new voters, and could
     /// never elect them.
@@ -287,7 +290,8 @@ impl Membership {
         }
     }
 
-    // Compat: C-120 Apache ZooKeeper writes such an ensemble to its configuration at once.
+    // Compat: C-120 in differences.md: Apache ZooKeeper writes such an ensemble to its
+    // configuration at once.
     /// Makes an ensemble from a notification active, in memory only, until `expires_at`. If it were
     /// persisted, anyone who reaches the election port could rewrite this server's configuration.
     pub(crate) fn adopt_unconfirmed(
@@ -401,7 +405,8 @@ impl Membership {
         });
     }
 
-    // Compat: C-83 Apache ZooKeeper keeps the proposal, and activates it when it next leads.
+    // Compat: C-83 in differences.md: Apache ZooKeeper keeps the proposal, and activates it when it
+    // next leads.
     /// Forgets a proposed ensemble that isn't in the history of the leader of `epoch`. That leader
     /// announces the newest ensemble in its history. A newer one from an earlier epoch was never
     /// committed, and must not come back when this server leads. The same applies to a different

@@ -1,5 +1,9 @@
 //! The messages between servers: election notifications, and the packets of Zab 1.0 on the link
 //! between a learner and its leader. The transport defines their encoding.
+//!
+//! A *position* is a server's current epoch and last zxid, by which elections compare servers. A
+//! *recovering* server may have lost writes that it had acknowledged, so it counts towards no
+//! quorum until a leader has brought it up to date.
 
 use crate::batch::Batch;
 use crate::effect::TransferReason;

@@ -1,4 +1,6 @@
-//! The information that a leader needs before it proposes another ensemble.
+//! The queries that a leader makes before it proposes a reconfiguration: which servers are members,
+//! which change is due, and whether the new ensemble would have a quorum. The *active* ensemble is
+//! the list of servers that defines the quorums now.
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;

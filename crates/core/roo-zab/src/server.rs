@@ -1,7 +1,9 @@
 //! The state that outlives a role: the election, the leader and the learner all work on one
 //! [`Server`], which holds the log, the membership, the settings and the current time.
 //!
-//! The *commit mark* is the highest zxid that this server knows to be committed.
+//! The *commit mark* is the highest zxid that this server knows to be committed. A *recovering*
+//! server may have lost data, and counts towards no quorum; it's *forced* once an operator has
+//! accepted the loss with `roo recover`.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -113,7 +115,8 @@ impl Server {
         self.config.me
     }
 
-    // Compat: C-102 Apache ZooKeeper has no such state: a server that has lost data votes at once.
+    // Compat: C-102 in differences.md: Apache ZooKeeper has no such state: a server that has lost
+    // data votes at once.
     /// Set while this server may lack records that it has acknowledged, or promises that it has
     /// made.
     pub(crate) fn recovering(&self) -> Option<Recovering> {

@@ -1,4 +1,5 @@
-//! Measures for how long the other end of a link has been silent; see "Failure detection" in
+//! Measures for how long a leader or learner has heard nothing from the server at the other end of
+//! its connection, to decide when that server counts as failed. See "Failure detection" in
 //! docs/internals/protocol.md.
 
 use crate::config::Config;

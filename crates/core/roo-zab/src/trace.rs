@@ -4,6 +4,9 @@
 //! The steps are derived from what [`Zab::handle`] receives, changes and emits, so the election,
 //! the leader and the learner contain no tracing code. Only voters are traced, and their ensemble
 //! must not change. See docs/internals/specification.md.
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum. A *position* is a
+//! server's current epoch and last zxid.
 
 use alloc::vec::Vec;
 use core::fmt;

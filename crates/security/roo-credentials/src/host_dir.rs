@@ -1,5 +1,6 @@
-//! The directory that `roo init` or `roo join` creates on a host. ADR 0062 says why every host has
-//! the CA's key.
+//! The directory that `roo init` or `roo join` creates on a host. It holds the server's
+//! configuration, data, keys and certificates, and a copy of the *registry*: the list of CAs, hosts
+//! and client certificates that the ensemble trusts. ADR 0062 says why every host has the CA's key.
 
 use std::fmt::Display;
 use std::fs::{self, File};

@@ -1,5 +1,6 @@
-//! The terms of TLS between servers. `roo-config` loads and checks this server's certificates, and
-//! `roo-peer` uses them.
+//! The types that describe TLS between servers: which connections are encrypted, with which
+//! certificates, and when host names are verified. `roo-config` loads and checks this server's
+//! certificates, and `roo-peer` uses them.
 
 use std::sync::Arc;
 

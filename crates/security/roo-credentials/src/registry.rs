@@ -1,4 +1,5 @@
-//! Whom an ensemble of `roo init` trusts: its CAs, its hosts, and the certificates of its clients.
+//! The *registry*: the list of CAs, hosts and client certificates that an ensemble trusts, if it
+//! was set up with `roo init`. A CA's signature alone gives no access to such an ensemble.
 //!
 //! When a member lets a host join, it signs the host's public key. With this *endorsement*, the
 //! host can connect to servers whose copy of the registry doesn't list it yet.

@@ -37,8 +37,8 @@ pub(crate) fn check_validity(
 }
 
 /// Whether this is a CA certificate that may sign other certificates.
-// Compat: C-250 an X.509 version 1 certificate never counts as a CA: it has no CA flag, and could
-// belong to a client.
+// Compat: C-250 in differences.md: an X.509 version 1 certificate never counts as a CA: it has no
+// CA flag, and could belong to a client.
 pub(crate) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     let usage = certificate.key_usage();
     let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));

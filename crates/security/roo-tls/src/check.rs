@@ -1,4 +1,5 @@
-//! Checks a certificate without a connection.
+//! Predicts from the files alone whether a TLS handshake would accept a certificate, for commands
+//! such as `roo cert check` and `roo migrate check`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

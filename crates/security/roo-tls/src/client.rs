@@ -27,7 +27,8 @@ impl ClientTls {
 
 fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConfig>, TlsError> {
     let mut warnings = Vec::new();
-    // Compat: C-161 also offer TLS 1.2, the only default of Apache ZooKeeper servers before 3.9.
+    // Compat: C-161 in differences.md: also offer TLS 1.2, the only default of Apache ZooKeeper
+    // servers before 3.9.
     let offer = offer(settings, &[&TLS12, &TLS13], &mut warnings)?;
     let provider = Arc::new(offer.provider);
     let key_store = files.key_store.as_ref();
@@ -37,8 +38,8 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ClientConf
     let own = identity.iter().flat_map(|it| &it.items);
     let items = own.chain(&trust.items).cloned().collect();
     if settings.allows_reverse_lookup && settings.checks_server_names {
-        // Compat: C-166 no reverse DNS lookups: the owner of an address can make them return any
-        // name.
+        // Compat: C-166 in differences.md: no reverse DNS lookups: the owner of an address can make
+        // them return any name.
         let text = "reverse lookups aren't supported: connect to a name or an address that's in \
                     the server's certificate";
         warnings.push(Warning::new("allowReverseDnsLookup", text));

@@ -87,7 +87,8 @@ pub fn explain(problem: &CertificateError) -> String {
 }
 
 /// Describes the public key of a certificate, if it can't be used.
-// Compat: C-251 Java also accepts Ed448 keys, and RSA-PSS keys with any parameters.
+// Compat: C-251 in differences.md: Java also accepts Ed448 keys, and RSA-PSS keys with any
+// parameters.
 pub(crate) fn key_problem(parsed: &X509Certificate<'_>, algorithms: Algorithms) -> Option<String> {
     let key = parsed.public_key();
     let mut raw = key.raw;
@@ -206,7 +207,8 @@ impl RefusedChain<'_> {
     }
 }
 
-// Compat: C-251 (Apache ZooKeeper accepts some of these chains, such as those signed with SHA-1)
+// Compat: C-251 in differences.md: (Apache ZooKeeper accepts some of these chains, such as those
+// signed with SHA-1)
 fn describe_webpki_error(error: &Error) -> String {
     let text = match error {
         Error::UnsupportedSignatureAlgorithmContext(_) => {

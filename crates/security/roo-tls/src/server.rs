@@ -44,8 +44,8 @@ fn build(settings: &TlsSettings, files: &Files) -> Result<BuildOutput<ServerConf
         identity.check_tls12()?;
     }
     if settings.allows_reverse_lookup && settings.checks_client_names {
-        // Compat: C-166 no reverse DNS lookups: the owner of an address can make them return any
-        // name.
+        // Compat: C-166 in differences.md: no reverse DNS lookups: the owner of an address can make
+        // them return any name.
         let text = "reverse lookups aren't supported: the certificates of clients must contain \
                     their addresses";
         warnings.push(Warning::new("allowReverseDnsLookup", text));

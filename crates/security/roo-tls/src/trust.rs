@@ -156,8 +156,8 @@ fn revocation_lists(
     }
     let key = if settings.crl { "crl" } else { "ocsp" };
     if files.crls.is_empty() {
-        // Compat: C-162 lists are read from files, so that handshakes don't depend on the CA's web
-        // server.
+        // Compat: C-162 in differences.md: lists are read from files, so that handshakes don't
+        // depend on the CA's web server.
         let text = "revocation lists aren't downloaded during handshakes. Download them regularly, \
                     and name the files in the setting crl.files with the same prefix";
         return Err(TlsError::new(key, text));

@@ -43,7 +43,7 @@ pub const fn container_for_limit(limit: u64) -> u64 {
 pub struct MemoryBudget {
     /// The whole process.
     pub limit: u64,
-    /// The nodes and their ACLs, and the history of changes.
+    /// The nodes and their ACLs, and the buffer of recent changes.
     pub tree: u64,
     /// The buffers, requests in flight and watches of all connections, while the tree is full. See
     /// [`Memory::lend`].

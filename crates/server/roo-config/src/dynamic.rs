@@ -199,7 +199,8 @@ impl ConfigFiles {
 }
 
 /// Records an ensemble in the data directory, because `zoo.cfg` can't be changed.
-// Compat: C-153 Apache's server only logs an error, and forgets the ensemble at its next start.
+// Compat: C-153 in differences.md: Apache's server only logs an error, and forgets the ensemble at
+// its next start.
 fn write_fallback(path: &Path, ensemble: &Ensemble, why: &WriteError) -> Result<(), WriteError> {
     let text = ensemble.next_file_text();
     small_file::replace(&OsDisk, path, text.as_bytes())
@@ -263,7 +264,7 @@ fn sync_dir_of(path: &Path) -> io::Result<()> {
 /// The content of `zoo.cfg` without the lines that describe the ensemble, and with a line at the
 /// end that names the dynamic file. The keys of `ports` are removed too, because this server's
 /// `server.N` line defines those ports.
-// Compat: C-44 - the other lines stay as they are, comments included.
+// Compat: C-44 in differences.md: - the other lines stay as they are, comments included.
 #[must_use]
 pub fn rewritten(content: &[u8], dynamic: &Path, ports: &[Port], listen: Listen) -> Vec<u8> {
     let mut output = without_keys(content, |key| is_ensemble_key(key, ports, listen));

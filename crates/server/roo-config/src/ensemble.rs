@@ -152,8 +152,9 @@ settings! {
         /// Lets a server without a quorum serve reads to clients that accept it. Also allows the
         /// word `isro`.
         "readonlymode.enabled" => read_only_mode: bool = false, flag;
-        /// Where reads are answered. `local`: from the server's own state, which may lag, as in
-        /// Apache's; `leader`: by the leader; `quorum`: after checking with the leader.
+        /// How reads are answered. `local`: from the server's own state, which may lag, as in
+        /// Apache's; `leader`: after asking the leader for its latest commit; `quorum`: the
+        /// leader also checks with a quorum that it still leads.
         "readMode" => read_mode: ReadMode = ReadMode::Local, one_of(READ_MODES), "local";
     }
 }

@@ -1,5 +1,6 @@
-//! What a configuration leaves open to callers without credentials. The warning at the start, `roo
-//! doctor` and `security.strict` all use this list.
+//! Lists a configuration's *exposures*: the ways in which it leaves the server open to callers
+//! without credentials. The warning at startup, `roo doctor` and the setting `security.strict` all
+//! use this list.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -412,7 +412,7 @@ The server logs a warning if it finds one.
 const STOPS: &str = "
 ## Security keys that prevent the start
 
-These keys ask for protection that RooKeeper doesn't have yet.
+The keys in the table below ask for protection that RooKeeper doesn't have yet.
 Ignoring them would open the server to everybody, so it refuses to start and exits with code 2.
 To start it anyway, list these keys in `insecure.ignoreSecurityKeys`: the server then runs without that protection and warns at every start.
 A misspelled security key, such as `enforce.auth.enable`, prevents the start as well.
@@ -432,7 +432,7 @@ const UNSUPPORTED: &str = ".
 
 ## Keys that are not supported yet
 
-They belong to features that RooKeeper doesn't have yet.
+The following keys of Apache ZooKeeper belong to features that RooKeeper doesn't have yet.
 The server logs a warning if it finds one:
 
 ";
@@ -453,7 +453,7 @@ const HEAD: &str = "# Configuration
 ## The keys that most operators set
 
 [`roo init`](../start/secure-ensemble.md) writes a complete file.
-In your own, set the first two keys, and for an ensemble the first five.
+If you write `zoo.cfg` yourself, set the first two keys of this table, and for an ensemble the first five.
 Apache ZooKeeper doesn't have the keys with a \u{2020}.
 
 | key | set it to |

@@ -309,8 +309,8 @@ impl Settings {
         config.traces = TraceSettings::read(&self.values)?;
         self.check(&config)?;
         self.require_features(&config)?;
-        // Compat: C-206 unlike in Apache's server, the settings that admin commands show are
-        // redacted.
+        // Compat: C-206 in differences.md: unlike in Apache's server, the settings that admin
+        // commands show are redacted.
         config.file_text.clone_from(&self.file_text);
         let published = |(key, setting): (&String, &Setting)| {
             let value = redacted(key, &setting.value);

@@ -10,7 +10,8 @@ pub use roo_proto::properties::Property;
 ///
 /// # Errors
 /// If a `\u` escape is invalid: the line number, and a description of what was expected.
-// Compat: C-152 in Apache's server, such characters or UTF-16 silently make a key unknown.
+// Compat: C-152 in differences.md: in Apache's server, such characters or UTF-16 silently make a
+// key unknown.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, (usize, &'static str)> {
     let mut found = roo_proto::properties::parse(&text(bytes))?;
     for property in &mut found {

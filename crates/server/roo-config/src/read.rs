@@ -127,7 +127,8 @@ pub(crate) fn list(text: &str, _: Vec<String>) -> Read<Vec<String>> {
 
 /// Parses a whole number like Java's `Integer.decode`, except that a leading zero doesn't make it
 /// octal.
-// Compat: C-151 - some keys take hexadecimal numbers in Apache's server, here all do.
+// Compat: C-151 in differences.md: - some keys take hexadecimal numbers in Apache's server, here
+// all do.
 fn integer(text: &str) -> Option<i64> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),

@@ -1,4 +1,6 @@
-//! The change feed for REST and WebSocket: a listing of a subtree, followed by every change.
+//! The *change feed* for REST and WebSocket: a listing of a subtree, followed by every change. A
+//! *position* marks a point in the feed with a zxid. A client that reconnects sends its last
+//! position, and gets the changes after it instead of a new listing.
 //!
 //! More changes are only fetched from the server once the client has consumed the previous ones, so
 //! a slow client holds at most one batch in memory.

@@ -1,5 +1,8 @@
 //! The JSON types of the REST and WebSocket API, and their conversions to and from the gateway's
 //! operations. The doc comments of `ToSchema` types are published in the OpenAPI document.
+//!
+//! A *feed* is a stream of every change in a subtree, with the data. A *position* is a point in
+//! that stream from which a client can resume.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -1,4 +1,9 @@
-//! Removes old snapshots and logs, and reports the files that were moved aside instead of being deleted.
+//! Keeps a server's files from filling its disks: limits the growth of the log, and *purges*
+//! (removes) old snapshots and logs.
+//!
+//! It also reports and cleans up files that were *moved aside*: kept for the operator instead of
+//! being deleted, for example when the leader's *history* (its snapshot and the transactions after
+//! it) replaced this server's.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Keeps a clone away from the ensemble that it was copied from.
+//! Keeps a *clone*, a server that starts from a copy of another server's data directory, away from
+//! the ensemble that it was copied from.
 //!
 //! For example, an operator copies a production directory to a test machine, and writes a new
 //! `zoo.cfg`. The directory still records the production servers, which the test server must not
@@ -30,7 +31,7 @@ pub type AliasCheck<'a> = &'a dyn Fn(&Endpoints) -> bool;
 /// # Errors
 /// If the configured servers aren't a quorum of an ensemble that this server may still belong to. A
 /// forced start makes the directory a clone instead.
-// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
+// Compat: C-100 in differences.md: Apache doesn't store the ensemble, and always trusts zoo.cfg.
 pub(crate) fn detach_from_original(
     config: &NodeConfig,
     plan: &mut StartPlan,

@@ -11,6 +11,8 @@
 //! Its id is *original*: it was chosen while there was no data, so it identifies that history even
 //! before it's settled. A member that returns with the old history follows the new leader, and
 //! moves its old files aside (ADR 0053).
+//!
+//! A *recovering* server is one that may have lost data, and hasn't got it back from a leader yet.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -415,7 +417,7 @@ fn settled_id(
 
 /// Files up to this zxid must not be purged. `is_configured` says whether the operator has set an
 /// autopurge key.
-// Compat: C-111 Apache purges whatever is in the directory.
+// Compat: C-111 in differences.md: Apache purges whatever is in the directory.
 #[must_use]
 pub fn purge_exempt_upto(meta: &Meta, is_configured: bool, now: WallTime) -> Option<Zxid> {
     let is_early = meta.age_ms(now.0) < FIRST_PURGE_AFTER_MS;

@@ -1,4 +1,8 @@
 //! Explains why an election hasn't produced a leader, for `roo status` and the log.
+//!
+//! It covers elections that are blocked by *recovering* voters: those that may have lost data, and
+//! count towards no quorum until a leader has restored it. A *position* is a server's current epoch
+//! and last zxid, by which an election compares how up to date the servers are.
 
 use std::collections::BTreeSet;
 

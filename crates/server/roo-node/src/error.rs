@@ -1,4 +1,5 @@
-//! The conditions that end a running server.
+//! The fatal errors of storage jobs, such as a failed write to the log. This crate only returns
+//! them; the caller, which is the real server or the simulator, must then stop the server.
 
 use roo_store::error::StoreError;
 use thiserror::Error;

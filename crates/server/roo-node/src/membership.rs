@@ -15,7 +15,7 @@ use crate::config::{MemberConfig, NodeConfig};
 /// Loads the ensemble in which this server last served into `member`. The configured ensemble
 /// doesn't replace it directly: the active one only changes by `reconfig` requests, or when enough
 /// servers have the same new configuration.
-// Compat: C-100 Apache doesn't store the ensemble, and always trusts zoo.cfg.
+// Compat: C-100 in differences.md: Apache doesn't store the ensemble, and always trusts zoo.cfg.
 pub fn load_membership(member: &mut MemberConfig, remembered: &mut RememberedEnsembles) {
     let stored = if injected_bugs::has(Bug::ForgottenEnsemble) {
         RememberedEnsembles::default()
@@ -80,7 +80,7 @@ fn pending_list(member: &MemberConfig, stored: &RememberedEnsembles) -> Option<E
 
 /// For `reconfigEnabled`: uses the configured ensemble or the stored one, whichever is newer.
 /// Returns whether it's the configured one.
-// Compat: C-154 Apache uses the configured ensemble even if it's outdated.
+// Compat: C-154 in differences.md: Apache uses the configured ensemble even if it's outdated.
 fn choose_newest_ensemble(member: &mut MemberConfig, stored: RememberedEnsembles) -> bool {
     let configured = &member.ensemble;
     let remembered = stored.active;

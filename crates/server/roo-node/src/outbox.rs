@@ -1,5 +1,5 @@
-//! Collects the messages and storage jobs that the replica has requested, and decides when to
-//! release them.
+//! Collects the messages to other servers and the storage jobs that the replica (the server's state
+//! machine, which does no I/O) has requested, and decides when to release them.
 //!
 //! They are usually released at the end of each iteration of the replica loop. New proposals may be
 //! held back briefly, so that more writes share their sync; see [`crate::group_commit`].

@@ -6,6 +6,12 @@
 //! 3. [`Startup::load`] loads the history. Tools that only examine a directory stop here.
 //! 4. [`LoadedNode::finish`] checks for free space, and returns the [`StorageWorker`].
 //! 5. [`Node::zab`] and [`Node::replica`] create the state machines.
+//!
+//! The *replica* is the server's state machine, and its *history* is a snapshot and the logged
+//! transactions after it. The *cluster id* is a random number that tells this ensemble's data from
+//! another's. A member that may have lost data starts as *recovering*: it counts towards no quorum
+//! until it has a leader's history, or an operator accepts the loss with `roo recover` (a *forced
+//! recovery*).
 
 use std::sync::Arc;
 
@@ -499,7 +505,7 @@ const fn is_fresh(opened: &OpenReport) -> bool {
     opened.snapshot.is_none() && opened.replayed.records == 0 && opened.recovery_reasons.is_empty()
 }
 
-// Compat: C-19 Apache's server would start at zxid -1.
+// Compat: C-19 in differences.md: Apache's server would start at zxid -1.
 fn unexpectedly_empty(dir: &DataDir, config: &NodeConfig) -> StoreError {
     StoreError::Layout {
         path: dir.snapshots.clone(),

@@ -1,4 +1,6 @@
-//! Executes the replica's storage jobs, in the order in which it has requested them.
+//! Executes *storage jobs*: the changes to files that the replica (the server's state machine,
+//! which does no I/O) requests, such as appending records to the log. They run in the order of the
+//! requests.
 //!
 //! Consecutive records are written together and share a sync. Jobs that need their own sync wait
 //! until all earlier records are durable. [`StorageWorker::run`] returns each such slow [`Step`]

@@ -3,6 +3,9 @@
 //!
 //! [`ports`] keeps the listeners bound; [`accept`] and [`dial`] choose the protocol of a
 //! connection.
+//!
+//! A *link* is the connection between a learner and its leader. *Notifications* are election votes,
+//! which travel separately. A *cluster id* tells one ensemble's data from another's.
 
 mod accept;
 mod dial;

@@ -200,11 +200,12 @@ fn authorize(name: &str, own: &[Principal], ensemble: &Ensemble) -> Result<(), S
     let [service, host] = principal.components() else {
         return Err("a server needs a principal of the form SERVICE/HOST".into());
     };
-    // Compat: C-301 (the hosts of the current members count, in upper or lower case)
+    // Compat: C-301 in differences.md: (the hosts of the current members count, in upper or lower
+    // case)
     if !is_member_host(ensemble, host) {
         return Err(format!("no server.N line here names the host {host}"));
     }
-    // Compat: C-300 (Apache ZooKeeper doesn't check the service and the realm)
+    // Compat: C-300 in differences.md: (Apache ZooKeeper doesn't check the service and the realm)
     let has_same_service_and_realm = |own: &Principal| {
         own.components().first() == Some(service) && own.realm() == principal.realm()
     };

@@ -106,7 +106,7 @@ impl Exchange {
     }
 }
 
-// Compat: C-121 (Apache ZooKeeper has no shared secret)
+// Compat: C-121 in differences.md: (Apache ZooKeeper has no shared secret)
 /// The servers that have proved the secret so far. This is stored on disk; otherwise, after a
 /// restart, anyone could pretend to be one of them without the secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

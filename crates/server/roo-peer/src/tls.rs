@@ -281,7 +281,7 @@ pub(crate) async fn linger(stream: TcpStream) {
     let _ = timeout(FLUSH_TIMEOUT, end).await;
 }
 
-// Compat: C-200 (host names are verified by default)
+// Compat: C-200 in differences.md: (host names are verified by default)
 fn matches_member(names: &Names, member: &Member) -> bool {
     let mut hosts = member.addresses.iter();
     hosts.any(|address| names.matches(&address.host))

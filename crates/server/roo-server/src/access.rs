@@ -274,7 +274,8 @@ pub fn check_command(
     if right == Right::Superuser && !principal.has_scheme(SUPER) {
         return Err(Refusal::SuperuserRequired);
     }
-    // Compat: C-240 Apache accepts `ip` and `digest` logins for these commands from anywhere.
+    // Compat: C-240 in differences.md: Apache accepts `ip` and `digest` logins for these commands
+    // from anywhere.
     check_nodes(config, principal)?;
     // ACLs alone can't keep strangers out: many trees give everybody all permissions.
     if !principal.has_issued_identity() && !is_open_for_commands(config, principal) {
@@ -288,7 +289,7 @@ pub fn check_command(
     if !all.iter().all(|perm| state.permits(root, *perm, ids)) {
         return Err(Refusal::RootProtected);
     }
-    // Compat: C-211 Apache only checks the permissions on the root.
+    // Compat: C-211 in differences.md: Apache only checks the permissions on the root.
     let may_access_other_nodes = match right {
         Right::Login | Right::ChangeRoot | Right::Superuser => true,
         Right::SeeAll => state.may_read_snapshot(ids),
@@ -316,7 +317,7 @@ fn is_on_local_admin_port(config: &ServerConfig, principal: &Principal) -> bool 
 
 /// Checks that a caller has the login and the certificate that clients need. A superuser needs
 /// neither.
-// Compat: C-216 Apache's AdminServer ignores `enforce.auth.*`.
+// Compat: C-216 in differences.md: Apache's AdminServer ignores `enforce.auth.*`.
 fn check_credentials(config: &ServerConfig, principal: &Principal) -> Result<(), Refusal> {
     if principal.has_scheme(SUPER) {
         return Ok(());

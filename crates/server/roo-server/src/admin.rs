@@ -95,7 +95,7 @@ pub struct Admin {
 }
 
 /// Subtracts a path from the bytes that are `left` for a response. Returns whether it has fitted.
-// Compat: C-352 Apache ZooKeeper lists everything.
+// Compat: C-352 in differences.md: Apache ZooKeeper lists everything.
 const fn fits_listing(left: &mut usize, path: &str) -> bool {
     const ENTRY_BYTES: usize = 64;
     *left = left.saturating_sub(ENTRY_BYTES + path.len());

@@ -14,6 +14,10 @@
 //!   backup and scrub threads
 //!
 //! The threads that write files only get a [`storage_context`].
+//!
+//! A *recovering* server may have lost data, and counts towards no quorum. In a *forced recovery*,
+//! an operator accepts such a loss with `roo recover`. A *cluster id* tells one ensemble's data
+//! from another's.
 
 pub(crate) mod abandoned_sessions;
 pub mod applied_state;

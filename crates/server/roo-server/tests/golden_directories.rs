@@ -152,7 +152,7 @@ fn every_golden_directory_opens_as_with_apache_or_is_refused() {
     let mut seen = 0;
     for entry in fs::read_dir(golden()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        // Compat: C-231 its logs are complete, so they have the same content.
+        // Compat: C-231 in differences.md: its logs are complete, so they have the same content.
         let like = if name == "no-snapshot" {
             "plain"
         } else {

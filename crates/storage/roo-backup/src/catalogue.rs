@@ -1,5 +1,8 @@
 //! The catalogue of a backup: its snapshots and log segments, grouped by cluster id into
 //! *histories*, and the ranges of time that can be restored from them.
+//!
+//! A *segment* is a stored object with consecutive transactions. A restore needs a snapshot, and
+//! the segments that continue it without a gap.
 
 use roo_proto::ids::{WallTime, Zxid};
 

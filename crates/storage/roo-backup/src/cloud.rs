@@ -1,4 +1,5 @@
-//! A backup in object storage. Only builds with the feature `cloud` have this module.
+//! Stores the files of a backup (its *objects*) in a bucket of an object storage service, such as
+//! S3. Only builds with the feature `cloud` have this module.
 
 use std::ops::Range;
 use std::sync::Arc;

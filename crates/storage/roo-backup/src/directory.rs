@@ -1,5 +1,6 @@
-//! A backup in a directory. Only its owner can read the files, and the directory is never created
-//! again while its disk isn't mounted.
+//! Stores the files of a backup (its *objects*) in a directory, where only their owner can read
+//! them. A marker file identifies the directory, so that a backup whose disk isn't mounted isn't
+//! created again on the wrong disk.
 
 use std::fs::{self, DirBuilder, ReadDir};
 use std::hash::{BuildHasher, RandomState};

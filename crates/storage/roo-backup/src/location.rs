@@ -1,4 +1,5 @@
-//! Where a backup is, and the credentials for it.
+//! Parses the location of a backup, which is a directory or a bucket such as `s3://bucket`, and
+//! holds the credentials for it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,8 @@
 //! Chooses the snapshot and the log segments that are needed to restore a given time or zxid (a
 //! [`Moment`]) from a backup.
+//!
+//! A *segment* is a stored object with consecutive transactions. A *span* is a range of the backup
+//! without gaps, in which every moment can be restored.
 
 use std::cmp::Ordering;
 

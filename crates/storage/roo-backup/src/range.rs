@@ -1,5 +1,8 @@
 //! Ranges of times or zxids, as in `14:00..14:10`: parsing them, and choosing the objects of a
 //! backup that contain their changes.
+//!
+//! The objects are snapshots and *segments*, which hold consecutive transactions. A *span* is a
+//! range of the backup without gaps.
 
 use roo_proto::ids::Zxid;
 

@@ -1,4 +1,5 @@
-//! Uploads, lists, downloads and deletes the objects of a backup.
+//! Uploads, lists, downloads and deletes the *objects* of a backup: snapshots, and *segments* of
+//! the transaction log.
 //!
 //! An object appears complete or not at all. Uploading it again is harmless, because its name
 //! includes its digest.

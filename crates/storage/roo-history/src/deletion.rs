@@ -1,5 +1,6 @@
-//! Finds the deletions in a subtree, and the nodes that each has removed. Clients delete a subtree from
-//! the bottom up, in many transactions, and the log doesn't mark those as one operation.
+//! Searches the transaction log for deletions in a subtree, and collects the nodes that each has
+//! removed, so that an operator can restore them. Clients delete a subtree from the bottom up, in
+//! many transactions, and the log doesn't mark those as one operation, so this module groups them.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet, VecDeque};

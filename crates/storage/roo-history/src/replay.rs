@@ -1,4 +1,6 @@
-//! Applies log records to a state, and checks the state against the tree digest in each record.
+//! Applies the log records after a snapshot to the state (the tree and the sessions) that was
+//! loaded from it. A record can carry a *digest*, a checksum of the whole tree after its
+//! transaction; comparing it shows whether the result is the tree that the leader had.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,6 @@
-//! Reads a state from a snapshot file, and writes one.
+//! Loads a server's state (the tree and the sessions) from a snapshot file, and writes a state as
+//! such a file. It joins the file format in `roo-store` with the encoding of the state in
+//! `roo-state`.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};

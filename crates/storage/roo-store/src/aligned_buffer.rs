@@ -1,4 +1,5 @@
-//! Aligned memory for direct I/O.
+//! Aligned memory for the transaction log's direct I/O, which bypasses the page cache and requires
+//! aligned buffers.
 
 /// A buffer whose memory address is a multiple of a given alignment.
 #[derive(Debug)]

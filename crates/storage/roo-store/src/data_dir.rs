@@ -1,4 +1,5 @@
-//! Opens and locks the data directory. Java: `FileTxnSnapLog`.
+//! Opens `dataDir` and `dataLogDir` when a server starts, and locks them so that no second
+//! RooKeeper server uses them. Java: `FileTxnSnapLog`.
 
 use std::fs;
 use std::io;
@@ -112,8 +113,8 @@ impl DataDir {
         }
     }
 
-    // Compat: C-55 Apache's server looks only in dataLogDir, but its own script creates the file
-    // elsewhere.
+    // Compat: C-55 in differences.md: Apache's server looks only in dataLogDir, but its own script
+    // creates the file elsewhere.
     fn initialize_file_paths(&self) -> impl Iterator<Item = PathBuf> {
         let logs = (self.logs != self.snapshots).then_some(&self.logs);
         [Some(&self.snapshots), logs]

@@ -256,7 +256,7 @@ pub fn read_small(disk: &dyn Disk, path: &Path, limit: usize) -> io::Result<Opti
 
 /// Only the owner can read the files we create: ACLs protect the data from clients, but not from
 /// other users of the machine.
-// Compat: C-112 all users can read Apache's files, unless the umask prevents it.
+// Compat: C-112 in differences.md: all users can read Apache's files, unless the umask prevents it.
 const FILE_MODE: u32 = 0o600;
 /// Only the owner can access the directories that we create.
 const DIR_MODE: u32 = 0o700;

@@ -47,10 +47,10 @@ pub struct Epochs {
 impl Epochs {
     /// Raises `current` to the epoch of `last`, the last zxid of the history.
     ///
-    /// Compat: C-50 if the history reaches into an accepted epoch that isn't in `currentEpoch` yet, a
-    /// learner stopped between the two writes. It has everything its leader started the epoch with,
-    /// so it adopts the epoch. The exception is a `currentEpoch` of 0: that learner had no history of
-    /// its own, and may have received only a part of its leader's.
+    /// Compat: C-50 in differences.md: if the history reaches into an accepted epoch that isn't in
+    /// `currentEpoch` yet, a learner stopped between the two writes. It has everything its leader
+    /// started the epoch with, so it adopts the epoch. The exception is a `currentEpoch` of 0: that
+    /// learner had no history of its own, and may have received only a part of its leader's.
     pub(crate) fn advanced_to(self, last: Zxid) -> Self {
         let current = if self.current == 0 {
             0

@@ -80,9 +80,9 @@ fn parse_zxid(text: &str) -> Option<Zxid> {
     Some(Zxid(zxid))
 }
 
-// Compat: C-07 Apache also reads `log.<zxid>.<anything>` as a log, so it would also replay a copy
-// next to the original, such as the `log.<zxid>.fixed` that its own repair tool creates. We ignore
-// such names.
+// Compat: C-07 in differences.md: Apache also reads `log.<zxid>.<anything>` as a log, so it would
+// also replay a copy next to the original, such as the `log.<zxid>.fixed` that its own repair tool
+// creates. We ignore such names.
 fn parse_log_name(name: &str) -> Option<Zxid> {
     parse_zxid(name.strip_prefix("log.")?)
 }

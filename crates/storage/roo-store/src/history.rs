@@ -1,6 +1,6 @@
-//! Reads the part of the log that another server has missed. It begins with the last record that
-//! both should have, which shows whether the other server's history is a prefix of this one. Java:
-//! `FileTxnLog.FileTxnIterator`.
+//! Reads the part of a leader's log that a follower or observer has missed. It begins with the last
+//! record that both should have (the *anchor*), which shows whether the other server's history, its
+//! sequence of transactions, is a prefix of this one. Java: `FileTxnLog.FileTxnIterator`.
 //!
 //! The log may grow meanwhile, and it may lack records that the server has applied: they aren't
 //! written yet, or only a snapshot has them. [`HistoryReader::open_complete`] checks that first.
@@ -40,7 +40,8 @@ pub struct HistoryReader {
 }
 
 impl HistoryReader {
-    // Compat: C-233 Apache's leader sends its log even if some transactions are only in snapshots.
+    // Compat: C-233 in differences.md: Apache's leader sends its log even if some transactions are
+    // only in snapshots.
     /// Opens a reader after verifying the whole range in a first pass. `is_worthwhile` is called
     /// after each batch with the bytes read so far. Returns `None` if it returns false, or if a
     /// record may be missing: the other server then needs a snapshot.

@@ -1,7 +1,8 @@
 //! Moves logs and snapshots out of the data directory into [`ReplacedFiles`], when they are damaged
 //! or a leader's history replaces them.
 //!
-//! The order of the moves follows the [invariant](crate::invariants) *Newest first*.
+//! The newest file moves first, so that a crash leaves the older transactions without gaps (the
+//! [invariant](crate::invariants) *Newest first*).
 
 use std::path::Path;
 

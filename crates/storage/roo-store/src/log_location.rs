@@ -136,7 +136,8 @@ impl Layout {
 
     /// Fails if a directory looks unmounted, outdated or like another server's, so that a start would lose
     /// changes.
-    // Compat: C-110 Apache's server treats an empty log directory as a log without records.
+    // Compat: C-110 in differences.md: Apache's server treats an empty log directory as a log
+    // without records.
     pub(crate) fn check(&self, meta: Option<&Meta>, is_live_copy: bool) -> Result<(), StoreError> {
         let pair_id = self
             .pair_id
@@ -224,7 +225,8 @@ fn is_newer(disk: &dyn Disk, previous: Option<&LogFile>, current: Option<&LogFil
 ///
 /// # Errors
 /// If the logs are missing.
-// Compat: C-110 Apache's server starts from its last snapshot if the logs are missing.
+// Compat: C-110 in differences.md: Apache's server starts from its last snapshot if the logs are
+// missing.
 pub fn require_apaches_logs(
     disk: &dyn Disk,
     data_dir: &Path,

@@ -1,4 +1,5 @@
-//! The zxid before the first record of each epoch.
+//! The table of each epoch's *predecessor*: the last zxid before the epoch's first record. It's
+//! stored in the file `roo.state`, and a starting server uses it to detect gaps in its log.
 //!
 //! Within an epoch, the counters show whether a record is missing. But the first record of an epoch
 //! could follow any other, so a log that has lost the end of an epoch looks complete without this

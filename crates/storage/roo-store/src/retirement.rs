@@ -1,4 +1,6 @@
-//! Turns a member's data directory into that of a new server, for `roo recover --rejoin`.
+//! Empties the data directory of an ensemble's member, for `roo recover --rejoin`, so that the
+//! server can join like a new one and get its data from the leader. The old logs and snapshots are
+//! *retired*: moved aside rather than deleted.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
-//! Checks the logs and snapshots of a running server, so that damage is found before they are
-//! needed.
+//! *Scrubbing* checks the logs and snapshots of a running server, so that damage is found before
+//! the files are needed.
 //!
 //! The server changes the files during the check, and that must never be reported as damage:
 //!

@@ -12,6 +12,10 @@
 //!
 //! The first two parts are one sector each and aren't synced. A power failure leaves an older
 //! version of them, which is safe, because the marks are lower bounds.
+//!
+//! The *durable mark* is the zxid up to which the log is known to be synced, and the *commit mark*
+//! the zxid up to which it's known to be committed. An epoch's *predecessor* is the last zxid
+//! before it.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

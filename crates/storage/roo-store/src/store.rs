@@ -8,7 +8,8 @@
 //!
 //! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
 //! history. The *durable mark* in `roo.state` is the zxid up to which the log is known to be
-//! synced. An epoch's *predecessor* is the last zxid before it.
+//! synced. An epoch's *predecessor* is the last zxid before it. The *history* is a snapshot and the
+//! log records after it, and a *scrub* is a check of these files for damage while the server runs.
 
 mod lineage;
 mod repair;

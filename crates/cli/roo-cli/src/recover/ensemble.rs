@@ -1,4 +1,10 @@
-//! `roo recover` for a whole ensemble, through one of its running servers.
+//! `roo recover` for an ensemble that can't elect a leader, because too many of its servers are
+//! gone or have lost data.
+//!
+//! The running server on this host, the *coordinator*, asks the others what data they have. Their
+//! answers form a *survey*, which yields an *order*: whose data to continue from, and with which
+//! voters. The command shows what would be lost, asks the operator to confirm, has the order
+//! carried out, and waits for a leader.
 
 use std::collections::BTreeSet;
 use std::path::Path;

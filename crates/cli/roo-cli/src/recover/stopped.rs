@@ -1,4 +1,6 @@
-//! `roo recover` for a server that isn't running.
+//! `roo recover` for a server that isn't running, usually because its files are damaged or missing.
+//! The server can either continue with the data that is left, or *rejoin*: its data is moved aside,
+//! so that it starts empty and copies the leader's.
 
 use roo_config::ServerConfig;
 use roo_proto::ids::Zxid;

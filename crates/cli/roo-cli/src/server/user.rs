@@ -1,4 +1,5 @@
-//! Lets root run commands as the user who owns a server's files.
+//! Switches from root to the user who owns a server's files, before a command such as `roo recover`
+//! writes to the server's directory.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Saves a snapshot of a running server.
+//! Makes a running server take a snapshot, and downloads it over the client port, for
+//! `roo backup save`.
 
 use std::io::Write;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Who gets a certificate: the names that are refused, and the file that belongs to each identity.
+//! Checks the name of a new certificate for `roo cert`, and chooses the name of its file. A
+//! certificate's subject is also its owner's identity, so a name is refused if it would give
+//! unexpected rights, such as letting a client pose as a server.
 
 use std::fs;
 use std::path::{Path, PathBuf};

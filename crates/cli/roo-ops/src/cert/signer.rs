@@ -1,4 +1,7 @@
-//! The CA that signs: one in a directory, or that of this host's ensemble, which records what it signs.
+//! Chooses the certificate authority (CA) with which `roo cert` signs: either one that
+//! `roo cert ca` has created in a directory, or that of the ensemble which `roo init` or `roo join`
+//! has set up on this host. Such an ensemble only accepts certificates that it has on record, so
+//! each new one is recorded there, too.
 
 use std::path::Path;
 

@@ -1,4 +1,6 @@
-//! `roo member add`, `remove` and `replace`: repeat a request to the leader until the change is done.
+//! `roo member add`, `remove` and `replace`: change the servers of a running ensemble. A change can
+//! take several steps, such as waiting for a new server to catch up. The leader takes at most one
+//! step per request, so the command repeats its request until the change is done.
 
 use std::time::{Duration, Instant};
 

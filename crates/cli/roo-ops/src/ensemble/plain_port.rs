@@ -1,4 +1,5 @@
-//! Finds out who still uses the plain port of servers that also offer TLS.
+//! Finds out for `roo status` which clients still use the *plain port* (the client port without
+//! TLS) of servers that also offer TLS. Operators need to know that before they close the port.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,9 @@
-//! `--adopt`: turns a running member of a plain ensemble into a host of `roo init`.
+//! `roo init --adopt` and `roo join --adopt`: give certificates and TLS settings to a running
+//! server that wasn't set up by these commands. Operators adopt an ensemble one server at a time.
 //!
-//! The server keeps its `zoo.cfg`, its environment and its supervisor. The command adds lines to that file, and
-//! asks the server to restart itself. Adopted servers talk to the others without TLS until those follow.
+//! The server keeps its `zoo.cfg`, its environment and its supervisor. The command adds lines to
+//! that file, and asks the server to restart itself. An adopted server talks to the others without
+//! TLS until they are adopted, too.
 
 use std::fs::{self, File};
 use std::io::Write as _;

@@ -1,4 +1,6 @@
-//! Writes the directory of a new member.
+//! Checks the options of `roo init` and `roo join`, and writes the new server's directory with its
+//! credentials and `zoo.cfg`. That file comes last, because it marks the directory as complete. If
+//! the command is repeated later, its options must match the existing files.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;

@@ -1,4 +1,6 @@
-//! The joining host's side of [`roo_credentials::join`].
+//! Sends the HTTPS request with which `roo join` exchanges a join token for a server id and the
+//! ensemble's credentials. The token lists the members to ask, and allows a limited number of uses,
+//! which the members count. [`roo_credentials::join`] describes the protocol.
 
 use std::time::{Duration, Instant};
 

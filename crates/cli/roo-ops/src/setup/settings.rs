@@ -1,4 +1,6 @@
-//! The lines of a new member's `zoo.cfg`.
+//! Builds the `zoo.cfg` that `roo init` or `roo join` writes for a new server. A joining host
+//! *inherits* the settings of an existing member, except for addresses and paths that don't work on
+//! it. The operator's `-D` options override inherited settings.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,7 @@
 //! `roo token`: creates, lists and revokes the tokens for `roo join`.
+//!
+//! A token is a secret that lets a limited number of hosts join the ensemble until it expires. The
+//! ensemble keeps the hashes of its tokens in a znode.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The common part of `roo lock` and `roo elect`, whose contenders wait in a queue.
+//! The options and the `--list` output that `roo lock` and `roo elect` share. A *contender* is a
+//! process that holds the lock or the leadership, or waits in the queue for it.
 
 use std::ffi::OsString;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Runs a program while a lock, a leadership or a membership is held.
+//! Runs the user's program for `roo lock`, `roo elect` and `roo group`, and stops it if the lock,
+//! leadership or membership is lost, or the session is about to expire.
+//!
+//! The program can be given a *fencing token*: a number that is higher for each new holder, so that
+//! other systems can reject the requests of an earlier one.
 
 use std::ffi::OsString;
 use std::process::ExitStatus;

@@ -1,4 +1,5 @@
-//! Conditional writes, which only succeed if the node still has an expected [`Revision`].
+//! Conditional writes, which only succeed if the node still has an expected [`Revision`]. A
+//! revision is like a version, but doesn't repeat when the node is deleted and created again.
 
 use roo_proto::acl::Acl;
 use roo_proto::error_code::ErrorCode;

@@ -1,4 +1,7 @@
 //! Fetches one page of the change feed from the server, for [`crate::feed::Feed`].
+//!
+//! The *change feed* is RooKeeper's request for all changes in a subtree after a *position*, which
+//! identifies a transaction. A *page* is one reply, and may end within a transaction.
 
 use bytes::Bytes;
 use roo_proto::feed::{ChangeKind, FeedChange, FeedReply, FeedRequest, Status};

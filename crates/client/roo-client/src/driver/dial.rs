@@ -1,4 +1,4 @@
-//! Opens connections, with TLS if `Options::with_tls` is set.
+//! Opens the client's connections to servers, with TLS if `Options::with_tls` is set.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! An open connection: splits the input into packets, and buffers the output.
+//! A *link* is the client's open connection to a server. It splits the input into packets, and
+//! buffers the output.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,6 @@
-//! A consistent copy of a configuration subtree in memory.
+//! A recipe that keeps a consistent copy of a subtree in memory, such as an application's
+//! configuration. It uses the *change feed*, RooKeeper's stream of every change in a subtree, if
+//! the server has one, and otherwise watches.
 
 mod tree;
 

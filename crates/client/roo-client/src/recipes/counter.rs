@@ -1,4 +1,6 @@
-//! A shared number with exactly-once updates.
+//! A recipe for a number that many processes update, each change exactly once. With each change, a
+//! writer updates a node of its own (its *receipt*) in the same multi. If the reply is lost, the
+//! receipt shows whether the change took effect.
 
 use roo_proto::stat::version_after;
 use tokio::sync::Mutex;

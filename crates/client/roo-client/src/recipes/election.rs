@@ -1,4 +1,6 @@
-//! Leader election: one leader at a time, each with a term.
+//! Recipes that elect one leader at a time among an application's processes. Each leader has a
+//! *term*, a number that is greater than the previous leader's, so that other systems can reject
+//! requests from a leader that has been replaced.
 
 use std::pin::pin;
 

@@ -1,6 +1,9 @@
 //! Determines from a lock's nodes which contenders hold it and which wait. This is for tools that
 //! show the locks, elections and semaphores of other clients, such as `roo lock --list` and the web
 //! console. It does no I/O.
+//!
+//! A *contender* is a client's node in the lock's queue, and a *lease* is a held permit of a
+//! semaphore.
 
 use roo_proto::path::{join, split};
 

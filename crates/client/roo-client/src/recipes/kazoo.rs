@@ -1,4 +1,6 @@
-//! Keeps kazoo out of a lock that is held with Curator's names, which kazoo ignores.
+//! Makes clients of kazoo, the Python library, wait for a lock that `roo lock` holds. By default,
+//! kazoo ignores lock nodes that are named like Apache Curator's, and would take the lock too. So
+//! the holder adds a second node with a name that kazoo recognises.
 
 use super::names::{KAZOO_BLOCKER, KAZOO_LOCK, Layout, child, parse_name};
 use super::outcome::{create_ephemeral, retry_on_disconnect};

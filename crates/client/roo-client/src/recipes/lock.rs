@@ -1,4 +1,6 @@
-//! A fair lock with a fencing token.
+//! A recipe for a distributed lock that is granted in order of arrival. Each holder gets a *fencing
+//! token*, a number that is greater than the previous holder's, so that other systems can reject
+//! requests from a process that has lost the lock.
 
 use crate::{Client, Multi, Result, Zxid};
 

@@ -1,4 +1,5 @@
-//! A semaphore: a limited number of leases.
+//! A recipe for a distributed semaphore, which limits how many processes use a resource at a time.
+//! A *lease* is one held permit; it lasts until it's released or its session ends.
 
 use crate::error::none_if_missing;
 use crate::{

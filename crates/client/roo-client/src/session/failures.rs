@@ -1,4 +1,5 @@
-//! Failing calls: after a lost connection, after a timeout, and at the end of the session.
+//! Decides which of the application's pending calls fail, and with which error, when the client
+//! loses its connection, a call times out, or the session ends.
 
 use bytes::Bytes;
 use roo_proto::ids::Time;

@@ -1,4 +1,5 @@
-//! Incoming packets: replies, watch events and the results of authentication.
+//! How a client's session handles packets from the server: it matches replies with their requests,
+//! delivers watch events, and processes the results of authentication.
 
 use bytes::Bytes;
 use roo_proto::error_code::ErrorCode;

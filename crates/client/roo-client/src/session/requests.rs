@@ -1,5 +1,5 @@
-//! Outgoing packets: calls, authentication, pings, and watches that are set again after a
-//! reconnect.
+//! What a client's session sends to the server: the application's calls, authentication, pings, and
+//! the watches that it sets again after a reconnect.
 
 use bytes::Bytes;
 use roo_proto::ids::{SessionId, Time, Zxid};

@@ -1,4 +1,6 @@
-//! Requests in flight, in the order in which their replies arrive.
+//! The requests that a client has sent and that await a reply, in the order in which the replies
+//! arrive. The session uses them to match replies, and to repeat or fail calls after a lost
+//! connection.
 
 use bytes::{Bytes, BytesMut};
 

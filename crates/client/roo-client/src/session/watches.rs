@@ -1,4 +1,5 @@
-//! The watches that are set, their receivers, and how to set them again after a reconnect.
+//! The client's record of its watches, and of the receivers that wait for their events. A server
+//! forgets watches when their connection closes, so the session sets them again after a reconnect.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

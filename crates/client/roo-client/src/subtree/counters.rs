@@ -1,5 +1,6 @@
-//! Gives a copy the versions and the sequence counter of its original (ADR 0066). RooKeeper sets them
-//! in the transaction that creates the node. With other servers, writes are repeated until they match.
+//! When nodes are copied or restored, gives each copy its original's versions and counter for
+//! sequential children (ADR 0066). RooKeeper sets them in the transaction that creates the node.
+//! With other servers, the client repeats writes until the numbers match.
 
 use roo_proto::acl::{Acl, PERM_ADMIN};
 use roo_proto::path;

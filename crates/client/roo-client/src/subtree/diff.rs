@@ -1,4 +1,5 @@
-//! Compares two trees. This module does no I/O.
+//! Compares two trees of znodes, such as a server's and a backup's, and lists the nodes that
+//! differ. This module does no I/O.
 
 use std::borrow::Cow;
 

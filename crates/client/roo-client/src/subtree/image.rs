@@ -1,4 +1,5 @@
-//! An in-memory copy (image) of a subtree, and consistent snapshots based on the change feed.
+//! An in-memory copy (*image*) of a subtree, and a way to read a subtree as it was at one zxid.
+//! That needs the *change feed*, RooKeeper's stream of every change in a subtree.
 //!
 //! A traversal reads each node at a different moment, so its result may be inconsistent. Replaying
 //! all changes from before its start until after its end repairs that: a node that changed ends up

@@ -1,5 +1,8 @@
 //! Reports the changes in a subtree: from RooKeeper's change feed if the server has one, and
 //! otherwise from a recursive watch. This is the only place that chooses between the two.
+//!
+//! The *change feed* has every change with its data, as long as the change is still in the server's
+//! bounded *change buffer*. A watch event has no data.
 
 use std::iter;
 

@@ -73,7 +73,7 @@ fn parse(text: &str) -> Result<Member, PartError> {
     })
 }
 
-// Compat: C-41 - the election port may be missing.
+// Compat: C-41 in differences.md: - the election port may be missing.
 fn peer_address(text: &str) -> Result<(PeerAddress, Option<MemberRole>), PartError> {
     let syntax_error = || (Fault::Syntax, EXPECTED_SYNTAX.to_owned());
     let (host, rest) = split_host(text)?;

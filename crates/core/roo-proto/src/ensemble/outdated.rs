@@ -1,8 +1,9 @@
 //! Recognises a zoo.cfg whose server list `roo member` has made out of date.
 //!
-//! A server list that differs from the active ensemble is normally a request to change it. After
-//! `roo member`, the unedited files would undo the command. So the new ensemble carries fingerprints
-//! of what it replaces. ADR 0057 has the reasons.
+//! A server list that differs from the ensemble in use is normally a request to change that
+//! ensemble. `roo member` adds or removes servers without editing zoo.cfg, so the unedited files
+//! would undo the command. To prevent that, the new ensemble carries *fingerprints* (hashes) of the
+//! lists that it replaces. ADR 0057 has the reasons.
 
 use alloc::borrow::Cow;
 use alloc::format;

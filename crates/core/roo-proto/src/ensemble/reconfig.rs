@@ -146,7 +146,7 @@ fn server_id(text: &str) -> Result<ServerId, Refusal> {
 
 /// Refuses a server whose address another one already has. Loopback and wildcard addresses are
 /// allowed, because the servers may be on different machines.
-// Compat: C-40 - hosts are compared as text, not resolved.
+// Compat: C-40 in differences.md: - hosts are compared as text, not resolved.
 pub fn check_address_conflicts(
     id: ServerId,
     joiner: &Member,

@@ -82,7 +82,8 @@ impl Ensemble {
     pub fn client_text(&self) -> String {
         let mut ensemble = self.clone();
         ensemble.outdated = Outdated::default();
-        // Compat: C-355 Curator only uses the servers whose client addresses are listed, if any are.
+        // Compat: C-355 in differences.md: Curator only uses the servers whose client addresses are
+        // listed, if any are.
         let mut members = self.members.values();
         if members.any(|it| it.client.is_none() && it.secure_client.is_none()) {
             for member in ensemble.members.values_mut() {
@@ -162,7 +163,7 @@ fn hash_order(keys: impl Iterator<Item = i64>) -> Vec<i64> {
 }
 
 /// The lines parsed so far.
-// Compat: C-42 - duplicate keys are refused.
+// Compat: C-42 in differences.md: - duplicate keys are refused.
 #[derive(Default)]
 struct Draft {
     version: Option<i64>,
@@ -292,7 +293,8 @@ pub(super) fn check_size(members: &BTreeMap<ServerId, Member>) -> Result<(), Ens
 }
 
 /// Checks that every voter is in a group, that no other server is, and that not all weights are 0.
-// Compat: C-43 Apache ZooKeeper doesn't reject non-voters in groups, or weights that are all 0.
+// Compat: C-43 in differences.md: Apache ZooKeeper doesn't reject non-voters in groups, or weights
+// that are all 0.
 fn check_groups(
     ensemble: &Ensemble,
     group_of: &BTreeMap<ServerId, i64>,

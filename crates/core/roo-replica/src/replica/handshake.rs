@@ -1,4 +1,7 @@
-//! Creating, resuming and ending sessions.
+//! Handles the first packet of a client's connection: creates a session, resumes one, or refuses
+//! the client. Also handles closed connections, and ends the sessions that have timed out.
+//!
+//! A *global* session is known to the whole ensemble, and a *local* one only to this server.
 
 use alloc::vec::Vec;
 
@@ -94,7 +97,8 @@ impl Replica {
         let owner = Owner::Connection(handshake.conn);
         let allows_local =
             server.zab.is_some() && server.config.local_sessions != LocalSessions::Off;
-        // Compat: C-46 without a leader, sessions are local whatever the configuration says.
+        // Compat: C-46 in differences.md: without a leader, sessions are local whatever the
+        // configuration says.
         if allows_local || matches!(role_state, RoleState::ReadOnly) {
             let now = server.now;
             server.sessions.track_local(now, session, timeout_ms, owner);
@@ -141,7 +145,7 @@ impl Replica {
             return;
         }
 
-        // Compat: C-140 a wrong password doesn't close the older connection.
+        // Compat: C-140 in differences.md: a wrong password doesn't close the older connection.
         if knows_password
             && let Some(Owner::Connection(old)) = tracked.and_then(|tracked| tracked.owner)
         {

@@ -1,7 +1,8 @@
-//! The server's roles, the transitions between them, and the execution of Zab's effects.
+//! Switches the server between its roles, such as leader and learner (follower or observer), and
+//! executes the *effects* of Zab: the actions that the election and replication protocol requests.
 //!
 //! A *lease* is the time for which a server may keep serving its clients without hearing from a
-//! leader.
+//! leader. A *recovering* server may have lost data, and waits to get it from a leader.
 
 use alloc::sync::Arc;
 

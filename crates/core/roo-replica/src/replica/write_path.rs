@@ -83,7 +83,7 @@ impl Replica {
     /// Queues a read or a `sync`. A learner also forwards the `sync` to its leader.
     fn queue_read_or_sync(&mut self, ordered: OrderedRequest) {
         let limit = self.server.config.max_field_bytes;
-        // Compat: C-82 if reads wait for a quorum anyway, a sync is just a read.
+        // Compat: C-82 in differences.md: if reads wait for a quorum anyway, a sync is just a read.
         if ordered.op == op_code::SYNC
             && self.server.config.read_mode != ReadMode::Quorum
             && let RoleState::Learning(learner) = &mut self.role_state

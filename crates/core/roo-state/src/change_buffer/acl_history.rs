@@ -1,5 +1,6 @@
-//! Remembers the ACLs that paths have had since a buffered change, so that the change isn't shown
-//! to a client that has lost its access in the meantime.
+//! The server buffers its latest changes for clients that have missed them. This module remembers
+//! the ACLs that each path has had since such a change, so that the change isn't shown to a client
+//! that has lost its access in the meantime.
 
 use alloc::collections::BTreeMap;
 use core::hash::BuildHasher as _;

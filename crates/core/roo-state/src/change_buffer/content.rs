@@ -1,5 +1,6 @@
-//! The stats and data of a change, as the change buffer keeps them. Numbers are LEB128, mostly relative
-//! to others, so that more changes fit.
+//! Encodes the stats and data of a change for the *change buffer*, in which a server keeps its
+//! latest changes for clients that have missed them. Numbers have a variable length (LEB128) and
+//! are mostly relative to others, so that more changes fit.
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,6 @@
-//! The fingerprints of the latest transactions, which show whether a position in the change feed
-//! belongs to this server's history.
+//! The *fingerprints* of the latest transactions. A client of the change feed asks for the changes
+//! after a zxid, but zxids repeat after a backup is restored. So the client also sends that zxid's
+//! fingerprint, which shows whether it means the same transaction as this server.
 //!
 //! A fingerprint has two halves: the transaction's time, and a hash of the tree's stats after it.
 //! The time alone would do, but a snapshot doesn't record it for its last transaction. Both follow

@@ -1,4 +1,5 @@
-//! A segment: the changes of consecutive, whole transactions.
+//! A *segment* holds the changes of consecutive, whole transactions. Segments make up the *change
+//! buffer*, in which a server keeps its latest changes for clients that have missed them.
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,5 +1,8 @@
 //! Tracks in which subtrees changes have happened, so that readers of a quiet subtree neither scan the
 //! changes of busy ones, nor see a gap when those are evicted. Subtrees can share a hash bucket.
+//!
+//! This is a part of the *change buffer*, in which a server keeps its latest changes for clients
+//! that have missed them. A *gap* means that changes which a reader may need are no longer there.
 
 /// Subtrees are told apart down to this depth.
 const DEPTHS: usize = 3;

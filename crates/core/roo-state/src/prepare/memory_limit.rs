@@ -93,7 +93,7 @@ impl Preparer<'_> {
     ///
     /// Once three quarters of the memory are used, a subtree with a quota can't grow much beyond
     /// `State::granted_cost`. Otherwise its long names or ACLs could fill the server.
-    // Compat: C-134 Apache ZooKeeper grows until it runs out of memory.
+    // Compat: C-134 in differences.md: Apache ZooKeeper grows until it runs out of memory.
     fn reserve(&mut self, path: &str, bytes: u64, limit: u64) -> CheckResult<()> {
         if bytes == 0 {
             return Ok(());
@@ -104,7 +104,7 @@ impl Preparer<'_> {
             return Err(ErrorCode::SYSTEM_ERROR);
         }
         if let Some(quota) = self.state.enforced_quota(path) {
-            // Compat: C-351 Apache ZooKeeper's quotas ignore names and ACLs.
+            // Compat: C-351 in differences.md: Apache ZooKeeper's quotas ignore names and ACLs.
             if used > max / 4 * 3
                 && let Some(granted) = self.state.granted_cost(quota)
             {

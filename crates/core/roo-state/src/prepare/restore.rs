@@ -1,5 +1,7 @@
-//! Prepares the operations of [`roo_proto::restore`]. Transactions contain the resulting version or
-//! counter, and not a difference, so Apache ZooKeeper applies them in the same way.
+//! Turns the operations of [`roo_proto::restore`] into transactions, on the leader. They raise a
+//! node's version or its counter for sequential children, so that a copied or restored node matches
+//! its original. The transactions contain the resulting number, and not a difference, so Apache
+//! ZooKeeper applies them in the same way.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

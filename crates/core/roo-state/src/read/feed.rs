@@ -1,5 +1,10 @@
-//! Serves the change feed: returns the changes in a subtree from the change buffer. The protocol is
-//! described in [`roo_proto::feed`].
+//! Serves the *change feed*, RooKeeper's request for all changes in a subtree after a given zxid
+//! (the client's *position*). The protocol is described in [`roo_proto::feed`].
+//!
+//! The changes come from the *change buffer*, which keeps the latest ones in memory, in *segments*
+//! of consecutive transactions. A *fingerprint* tells transactions with the same zxid apart, as
+//! after a restore. If a reply ends within a transaction, its *resume token* says where to
+//! continue.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow::{self, Break, Continue};

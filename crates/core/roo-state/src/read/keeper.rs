@@ -1,4 +1,5 @@
-//! The reads that ClickHouse Keeper adds to the protocol.
+//! Serves the read requests that ClickHouse Keeper, another implementation of ZooKeeper, adds to
+//! the client protocol, so that ClickHouse can use them with this server.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -35,7 +36,8 @@ pub(crate) fn stat_matches(stat: &Stat, version: i32, expected: &Stat) -> bool {
 }
 
 impl ReadContext<'_> {
-    // Compat: C-132 a small request must not produce a reply of several gigabytes.
+    // Compat: C-132 in differences.md: a small request must not produce a reply of several
+    // gigabytes.
     fn check_size(&self, out: &[u8], start: usize) -> Result<(), ErrorCode> {
         if out.len() - start > self.state.rules.reads.max_response_bytes {
             return Err(ErrorCode::MARSHALLING_ERROR);
@@ -43,7 +45,8 @@ impl ReadContext<'_> {
         Ok(())
     }
 
-    // Compat: C-132 a small request must not hold the lock on the state for minutes.
+    // Compat: C-132 in differences.md: a small request must not hold the lock on the state for
+    // minutes.
     fn spend_scan_budget(&mut self, nodes: usize) -> Result<(), ErrorCode> {
         let left = self.scan_budget.checked_sub(nodes);
         self.scan_budget = left.ok_or(ErrorCode::MARSHALLING_ERROR)?;

@@ -1,5 +1,6 @@
-//! Merges the events that a client has missed into one per node, which describes the node's present state,
-//! and one per list of children.
+//! When a client reconnects, the server replays the events that its persistent watches have missed,
+//! from a buffer of the latest changes (the *change buffer*). This module merges those events into
+//! one per node, which describes the node's present state, and one per list of children.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,4 +1,6 @@
-//! Serves paginated lists of children. The protocol is described in [`roo_proto::pages`].
+//! Serves RooKeeper's request for one page of a node's children, for lists that are too long for
+//! one reply. A child's *position* is its place in the order of creation; the client sends the last
+//! one back to get the next page. The protocol is described in [`roo_proto::pages`].
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,6 @@
-//! Registers a client's watches after it has reconnected, and replays the events that its
-//! persistent watches have missed.
+//! Handles setWatches: registers a client's watches after it has reconnected, and replays the
+//! events that its persistent watches have missed. These come from the *change buffer*, which keeps
+//! the latest changes in memory, in *segments* of consecutive transactions.
 //!
 //! A persistent watch is only added to the table when its replay has reached the end of the change
 //! buffer, so no newer event can overtake a replayed one. The reply comes last.
@@ -144,7 +145,8 @@ impl Registration {
     ) -> Result<bool, ErrorCode> {
         self.work = 0;
         let persistent = request.persistent.len() + request.persistent_recursive.len();
-        // Compat: C-330 Apache ZooKeeper doesn't replay the events that persistent watches missed.
+        // Compat: C-330 in differences.md: Apache ZooKeeper doesn't replay the events that
+        // persistent watches missed.
         if self.replayed < persistent
             && state.change_buffer.is_enabled()
             && request.relative_zxid > 0

@@ -1,4 +1,5 @@
-//! Maps the hash of a path to the node there, without storing the path.
+//! The hash table with which the tree finds a node by its path. To save memory, it stores no paths:
+//! it maps a path's hash to the node's *slot*, its index in the tree's storage for nodes.
 
 use alloc::boxed::Box;
 use core::hash::BuildHasher;

@@ -1,4 +1,5 @@
-//! Adds up the [cost](crate::cost) of the tree and of its subtrees, in constant time.
+//! Reports the [cost](crate::cost) of the tree and of its subtrees in constant time. A cost is an
+//! upper estimate of memory in bytes, against which the memory limit and quotas are checked.
 
 use super::{NodeId, SnapshotCursor, Tree};
 use crate::cost;

@@ -1,5 +1,8 @@
 //! Writes a consistent snapshot of the nodes while the tree keeps changing. A cursor walks the
 //! arena's slots, and a node that is about to change before the cursor reaches it is written first.
+//!
+//! The *arena* stores all nodes, each in a numbered *slot*. A snapshot is produced in parts, called
+//! *slices*, between which the server applies writes.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};

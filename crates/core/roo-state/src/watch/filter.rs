@@ -1,4 +1,5 @@
-//! Tells which watch tables a change may concern, so that its cost doesn't grow with their number.
+//! Each I/O thread has a table of its connections' watches. When a node changes, this filter says
+//! which tables may have a watch for it, so that the server needn't search all of them.
 //!
 //! Paths share buckets, so the filter may name a table without a matching watch, but never misses one.
 

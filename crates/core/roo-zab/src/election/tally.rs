@@ -1,4 +1,5 @@
-//! What a server has learned from the other servers' notifications during a leader election.
+//! What a server has learned from the other servers' notifications (their votes) during a leader
+//! election. Each vote belongs to a numbered *round* (Java: `electionEpoch`).
 //!
 //! A server is *looking* while it has no leader, and *recovering* while it may have lost data. A
 //! *position* is a server's current epoch and last zxid.

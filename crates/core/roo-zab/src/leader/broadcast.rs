@@ -164,7 +164,8 @@ impl Leader {
         }
     }
 
-    // Compat: C-223 unlike with Apache ZooKeeper, clients stay connected during this election.
+    // Compat: C-223 in differences.md: unlike with Apache ZooKeeper, clients stay connected during
+    // this election.
     /// Ends this role if the epoch has no zxids left, so that an election begins a new one.
     fn leave_if_exhausted(&self, server: &Server) -> NextRole {
         let is_committed = server.log.committed == server.log.last();

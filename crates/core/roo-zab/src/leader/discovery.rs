@@ -1,6 +1,7 @@
 //! Discovery: the leader learns which epochs a quorum has accepted, chooses a higher one, and
 //! collects a quorum of acknowledgements for it. They also show whether a learner's history is
-//! ahead of the leader's.
+//! ahead of the leader's. This is the first phase after an election. A *rival* is another server
+//! that is trying to become leader at the same time.
 //!
 //! Such an acknowledgement (ACKEPOCH) is a *promise* to acknowledge nothing in an earlier epoch. A
 //! *recovering* server may have lost records or forgotten promises; any other is *intact*.
@@ -46,10 +47,11 @@ impl Leader {
         if let Some(why) = rejection {
             return self.drop_learner(link, why, server, effects);
         }
-        // Compat: C-61 a voter that has accepted a later epoch must reject this one, and Apache's
-        // leader leaves it out for as long as it leads. It can only join after another election.
-        // That also applies to a server that is configured to become a voter, and to any recovering
-        // member: damage may have raised its current epoch, too, and then it can't even observe.
+        // Compat: C-61 in differences.md: a voter that has accepted a later epoch must reject this
+        // one, and Apache's leader leaves it out for as long as it leads. It can only join after
+        // another election. That also applies to a server that is configured to become a voter, and
+        // to any recovering member: damage may have raised its current epoch, too, and then it
+        // can't even observe.
         let has_chosen_epoch = !matches!(
             self.stage,
             LeaderStage::AwaitEpochQuorum | LeaderStage::Retiring { .. }

@@ -1,6 +1,7 @@
-//! Flow control: the leader keeps a position for each learner, and only queues a bounded number of
-//! bytes for it. A learner behind a slow link falls behind, and later gets its records from memory
-//! or from the log (ADR 0067).
+//! Flow control for the records that a leader sends to its learners (followers and observers). The
+//! leader tracks the last zxid sent to each, and only queues a bounded number of bytes for it. A
+//! learner with a slow connection falls behind, and later gets its records from memory or from the
+//! log (ADR 0067).
 
 use alloc::vec::Vec;
 

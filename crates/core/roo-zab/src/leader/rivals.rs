@@ -1,4 +1,4 @@
-//! How two leaders find out about each other.
+//! Detects a split brain: how a leader finds out about a second leader, its *rival*.
 //!
 //! The protocol can't prevent a second leader if an operator has made two quorums, for example by
 //! removing voters that were only cut off. Servers with a leader send no notifications, so both sides

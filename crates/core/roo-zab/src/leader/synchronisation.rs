@@ -308,9 +308,10 @@ impl Leader {
             (false, false) => commit.zxid,
         };
         learner.step = LearnerStep::AwaitNewLeaderAck;
-        // Compat: C-72 Apache's leader always announces the last proposed ensemble.
-        // A reconfiguration that is proposed during the epoch isn't committed yet, but the learner
-        // would activate an ensemble in NEWLEADER. It receives the new ensemble with its proposal.
+        // Compat: C-72 in differences.md: Apache's leader always announces the last proposed
+        // ensemble. A reconfiguration that is proposed during the epoch isn't committed yet, but
+        // the learner would activate an ensemble in NEWLEADER. It receives the new ensemble with
+        // its proposal.
         let ensemble = if self.stage == LeaderStage::AwaitSyncQuorum {
             server.membership.latest()
         } else {

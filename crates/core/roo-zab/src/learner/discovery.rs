@@ -137,7 +137,8 @@ impl Learner {
         NextRole::Stay
     }
 
-    // Compat: C-61 with Apache ZooKeeper, such a server can't join until the leader stops.
+    // Compat: C-61 in differences.md: with Apache ZooKeeper, such a server can't join until the
+    // leader stops.
     /// Reconnects as an observer, because this server has accepted a later epoch than its leader's.
     ///
     /// It has promised not to acknowledge anything in this epoch, and an observer doesn't. Only a

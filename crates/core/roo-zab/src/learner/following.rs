@@ -1,5 +1,6 @@
-//! Broadcast: the learner logs and acknowledges the leader's proposals, and delivers them once they
-//! are committed.
+//! The normal operation of a learner (a follower or an observer) once it has caught up with its
+//! leader: Zab's broadcast phase. The learner logs and acknowledges the leader's proposals. Once
+//! they are committed, it *delivers* them: it passes them on to be applied to the tree.
 
 use alloc::vec::Vec;
 

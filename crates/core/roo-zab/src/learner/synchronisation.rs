@@ -132,7 +132,7 @@ impl Learner {
         }
     }
 
-    // Compat: C-232 Apache's learner exits if it can't truncate.
+    // Compat: C-232 in differences.md: Apache's learner exits if it can't truncate.
     /// Handles TRUNC. Reconnects to ask for a snapshot if the history can't end with `to`.
     fn truncate(&mut self, to: Zxid, server: &mut Server, effects: &mut Vec<Effect>) {
         let point = server.log.truncation_point(to);

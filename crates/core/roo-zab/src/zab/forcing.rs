@@ -1,4 +1,10 @@
-//! One server's part in a [forced recovery](crate::forced_recovery).
+//! One server's part in a [forced recovery](crate::forced_recovery): no leader can be elected, and
+//! an operator has run `roo recover` to continue with the remaining data.
+//!
+//! A coordinating server first asks each server for a *summary* of its data (the *survey*), and
+//! then sends each an *order* that says how to continue. This file produces the summary and
+//! executes the order. A *recovering* server is one that may have lost data, and so counts towards
+//! no quorum.
 
 use alloc::vec::Vec;
 

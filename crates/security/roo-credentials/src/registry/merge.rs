@@ -1,4 +1,6 @@
-//! Merges two copies of the registry.
+//! Merges two copies of the *registry*: the list of CAs, hosts and client certificates that an
+//! ensemble of `roo init` trusts. Each host has a copy in a file, and another one is in the tree.
+//! Merging them spreads new entries and revocations.
 //!
 //! The other copy may be forged: an operator can write the one in the tree, and a server that has
 //! missed a removal still listens to the removed host. So the host that adds an entry signs it.

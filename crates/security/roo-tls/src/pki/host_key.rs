@@ -1,4 +1,6 @@
-//! The permanent key of a host, for servers that know each other by their keys instead of by a CA.
+//! The permanent key of a host in an ensemble that was set up with `roo init`. Its servers
+//! recognise each other by these keys instead of by a CA's signature, so a host keeps its identity
+//! when its certificate is renewed.
 
 use rcgen::{
     CertificateParams, Issuer, KeyPair, PublicKeyData as _, SigningKey as _, SubjectPublicKeyInfo,

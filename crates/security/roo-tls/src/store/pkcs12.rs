@@ -41,8 +41,8 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Probl
             certificates: certificates.clone(),
         })
         .collect();
-    // Compat: C-160 openssl doesn't mark certificates as trusted, so trust all of them in a store
-    // that has neither keys nor marked certificates.
+    // Compat: C-160 in differences.md: openssl doesn't mark certificates as trusted, so trust all
+    // of them in a store that has neither keys nor marked certificates.
     let unmarked = keys.is_empty() && trusted.is_empty();
     let trusted = if unmarked { certificates } else { trusted };
     Ok(Store { keys, trusted })

@@ -18,13 +18,14 @@ impl Settings {
         if !admin.is_enabled {
             return Ok(admin);
         }
-        // Compat: C-217 Apache's server would start, and admit callers without a certificate.
+        // Compat: C-217 in differences.md: Apache's server would start, and admit callers without a
+        // certificate.
         if admin.need_client_auth && !admin.force_https {
             let problem = "client certificates require HTTPS: set admin.forceHttps=true \
                            as well";
             return Err(self.custom_error("admin.needClientAuth", problem));
         }
-        // Compat: C-212 Apache's server listens on all addresses.
+        // Compat: C-212 in differences.md: Apache's server listens on all addresses.
         let address = match self.text(ADDRESS) {
             None | Some("") => IpAddr::from(Ipv4Addr::LOCALHOST),
             Some(host) => self.resolve(ADDRESS, host)?,

@@ -301,7 +301,8 @@ impl Settings {
         is_fallback: bool,
     ) -> Member {
         let ports = Port::listed_in(member);
-        // Compat: C-270 - unlike in Apache's server, a line without client ports leaves them open.
+        // Compat: C-270 in differences.md: - unlike in Apache's server, a line without client ports
+        // leaves them open.
         if is_fallback && !ports.is_empty() {
             let earlier = configured.map(Port::listed_in).unwrap_or_default();
             for port in ports.iter().chain(&earlier) {
@@ -460,7 +461,7 @@ impl Settings {
             }
             return Ok(id);
         }
-        // Compat: C-45 - a new server needn't list itself.
+        // Compat: C-45 in differences.md: - a new server needn't list itself.
         if config.reconfig_enabled {
             let id = id.0;
             self.warnings.push(format!(
@@ -469,7 +470,8 @@ impl Settings {
             ));
             return Ok(ServerId(id));
         }
-        // Compat: C-45 - an observer can follow an ensemble that doesn't list it.
+        // Compat: C-45 in differences.md: - an observer can follow an ensemble that doesn't list
+        // it.
         if peer_type == Some(MemberRole::Observer) {
             return Ok(id);
         }

@@ -1,7 +1,7 @@
 //! The Java flags of an Apache installation: `-D` flags that its scripts would pass to Java take
 //! effect here, too. If it's unknown what they would pass, the server doesn't start.
-// Compat: C-290 the server evaluates these scripts itself, whereas `zkServer.sh` runs them with
-// bash.
+// Compat: C-290 in differences.md: the server evaluates these scripts itself, whereas `zkServer.sh`
+// runs them with bash.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

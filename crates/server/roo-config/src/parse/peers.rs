@@ -27,8 +27,8 @@ impl Settings {
         let Some(member) = &mut config.ensemble else {
             return Ok(());
         };
-        // Compat: C-203 - releases of Apache ZooKeeper before 3.9 only use TLS 1.2. Among RooKeeper
-        // servers, the result is TLS 1.3.
+        // Compat: C-203 in differences.md: - releases of Apache ZooKeeper before 3.9 only use TLS
+        // 1.2. Among RooKeeper servers, the result is TLS 1.3.
         if member.apache {
             tls.ssl.allow_tls_1_2_by_default();
         }
@@ -138,7 +138,8 @@ impl Settings {
 
     /// Refuses settings that need DNS to find a principal or a KDC. With them, the server would
     /// start, but never join its ensemble.
-    // Compat: C-304 Apache's server can look up KDCs and canonical host names in DNS.
+    // Compat: C-304 in differences.md: Apache's server can look up KDCs and canonical host names in
+    // DNS.
     fn check_peer_kerberos(
         &self,
         config: &ServerConfig,

@@ -23,7 +23,8 @@ struct SecurityRequirement {
 impl Settings {
     /// Refuses to start if a key demands protection that this server lacks, and warns about keys
     /// that the operator has told it to ignore.
-    // Compat: C-150 - Apache's server supports these features, such as providers written in Java.
+    // Compat: C-150 in differences.md: - Apache's server supports these features, such as providers
+    // written in Java.
     pub(super) fn check_security_keys(&mut self) -> ConfigResult<()> {
         let ignore_list = self.text(IGNORE).unwrap_or_default().split(',');
         let mut ignore_list: BTreeSet<String> = ignore_list
@@ -80,8 +81,8 @@ fn reason(key: &str, value: &str) -> Option<String> {
         return None;
     }
     let Some(intended) = keys::misspelled_protection(key) else {
-        // Compat: C-254 Apache's server ignores unknown keys. Here even the value `false` is
-        // rejected, because it may turn off something insecure.
+        // Compat: C-254 in differences.md: Apache's server ignores unknown keys. Here even the
+        // value `false` is rejected, because it may turn off something insecure.
         let family = keys::security::family(key).filter(|_| !value.trim().is_empty())?;
         let hint = keys::suggest_similar(key, keys::all().map(|key| key.name));
         let hint = if hint.is_empty() {

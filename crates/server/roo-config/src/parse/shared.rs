@@ -1,4 +1,5 @@
-//! The settings that `roo join` copies from a member.
+//! Selects the settings that this server passes on to a host that joins its ensemble with
+//! `roo join`: all except the list of members and those that only apply to this host.
 
 use std::path::Path;
 

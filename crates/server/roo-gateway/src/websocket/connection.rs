@@ -1,4 +1,5 @@
-//! The socket of a session: receives requests and sends replies, within the memory limits.
+//! The WebSocket of one API session: receives requests and sends replies, within the gateway's
+//! memory limits.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

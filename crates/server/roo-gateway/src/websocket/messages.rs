@@ -1,4 +1,5 @@
-//! The JSON messages of a session, and their decoded forms.
+//! The JSON messages of a WebSocket session, and their decoded forms. Besides operations on nodes,
+//! a client can request a watch or a *feed*: a stream of every change in a subtree, with the data.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

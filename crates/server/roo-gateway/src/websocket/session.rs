@@ -1,4 +1,6 @@
-//! The loop of a session, which executes its requests concurrently. Replies may come in any order.
+//! The loop that serves a WebSocket session after its handshake. It executes requests concurrently,
+//! so replies may come in any order. It also forwards the events of watches and of *feeds* (streams
+//! of every change in a subtree, with the data).
 
 use std::collections::HashMap;
 use std::convert::Infallible;

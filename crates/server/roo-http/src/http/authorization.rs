@@ -58,7 +58,8 @@ pub(super) fn add_ids(principal: &mut Principal, more: impl IntoIterator<Item = 
 }
 
 /// Whether `Authorization` has the admin token. Only admin commands accept it.
-// Compat: C-242 Apache's AdminServer has neither the `Bearer` nor the `Basic` login.
+// Compat: C-242 in differences.md: Apache's AdminServer has neither the `Bearer` nor the `Basic`
+// login.
 pub(super) fn has_admin_token(admin: &Admin, headers: &HeaderMap) -> bool {
     let sent = headers
         .get(AUTHORIZATION)

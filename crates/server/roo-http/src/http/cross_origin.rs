@@ -46,7 +46,7 @@ pub(super) async fn guard(
         let text = "This cross-origin request isn't allowed.";
         return error_page(StatusCode::FORBIDDEN, text);
     }
-    // Compat: C-218 Apache's AdminServer checks neither the origin nor the host.
+    // Compat: C-218 in differences.md: Apache's AdminServer checks neither the origin nor the host.
     // HTTPS needs no `Host` check, because browsers verify the name against the certificate.
     let checks_host = exemption != Exemption::AnyHost
         && !caller.uses_tls

@@ -60,7 +60,7 @@ impl CommandError {
     }
 
     /// An access error with Apache ZooKeeper's status and text, plus a `reason` that explains it.
-    // Compat: C-242 Apache's AdminServer gives no reason.
+    // Compat: C-242 in differences.md: Apache's AdminServer gives no reason.
     fn unauthorized(status: StatusCode, error: &str, reason: &str) -> Self {
         Self {
             reason: Some(reason.into()),

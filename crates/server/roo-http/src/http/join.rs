@@ -1,4 +1,5 @@
-//! The join port, which gives the ensemble's credentials to a host with a valid token. The protocol is
+//! Serves the *join port*, to which `roo join` connects to add a host to the ensemble. A host that
+//! presents a valid token gets a server id and the ensemble's credentials. The protocol is
 //! described in [`roo_credentials::join`].
 
 use std::fmt::Display;

@@ -1,5 +1,8 @@
 //! Accepts connections for the HTTP server, with or without TLS, and closes idle ones. The
 //! server speaks only HTTP/1, so that a connection holds memory for only one request at a time.
+//!
+//! It also serves *tunnels*: a browser's connections to the web console that `roo console` relays
+//! over the client port.
 
 use std::convert::Infallible;
 use std::io;

@@ -74,8 +74,8 @@ impl AppState {
             return Err(CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         let shared = &backend.admin.shared;
-        // Compat: C-209 Apache ZooKeeper restores a single member, which then diverges from the
-        // rest.
+        // Compat: C-209 in differences.md: Apache ZooKeeper restores a single member, which then
+        // diverges from the rest.
         if backend.admin.config.ensemble.is_some() {
             return Err(CommandError::new(
                 StatusCode::CONFLICT,

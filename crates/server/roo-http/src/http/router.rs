@@ -60,9 +60,9 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
         ))
         .merge(monitoring.route_layer(guard(Exemption::AnyHost)))
         .with_state(Arc::clone(state))
-        // Compat: C-229 Apache's AdminServer has no REST API for clients.
+        // Compat: C-229 in differences.md: Apache's AdminServer has no REST API for clients.
         .merge(api::rest(state).route_layer(guard(Exemption::AllowedOrigins)))
-        // Compat: C-222 Apache's AdminServer has no web console.
+        // Compat: C-222 in differences.md: Apache's AdminServer has no web console.
         .merge(console())
 }
 

@@ -1,5 +1,10 @@
-//! Executes Zab's [`FileEffect`]s. Epochs and ensembles are each stored in several files, in the
-//! order that [`roo_store::invariants`] requires.
+//! Executes [`FileEffect`]s: the changes to files, other than appending to the log, that the
+//! consensus protocol Zab requests. Epochs and ensembles are each stored in several files. These
+//! are written in the order that [`roo_store::invariants`] requires, so that a crash in between is
+//! safe.
+//!
+//! A *recovery* lasts from when a server finds that it may have lost data until it has a leader's
+//! data and epoch. The *cluster id* tells this ensemble's data from another's.
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::WallTime;

@@ -1,6 +1,11 @@
 //! Truncates or replaces this server's history when the leader demands it (TRUNC, SNAP), and
 //! decides whether the old files are deleted or moved aside ([invariant](roo_store::invariants)
 //! *No silent loss*).
+//!
+//! This happens while a follower or observer synchronises with its leader. A *history* is a
+//! snapshot and the logged transactions after it, and its *cluster id* is a random number that
+//! tells it from those of other ensembles. A *recovering* server may lack data, so it counts
+//! towards no quorum.
 
 use std::sync::Arc;
 

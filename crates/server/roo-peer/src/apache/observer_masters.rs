@@ -165,7 +165,8 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, permits: Arc<Semapho
     }
 }
 
-// Compat: C-221 (observers are relayed to the leader, not served from this server's data)
+// Compat: C-221 in differences.md: (observers are relayed to the leader, not served from this
+// server's data)
 /// Carries an observer's bytes to the leader and back. The leader only sees this server's address,
 /// so the observer's own is checked here.
 async fn relay(shared: &Arc<Shared>, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {

@@ -1,4 +1,9 @@
-//! Serves a gRPC connection that another server has opened.
+//! Serves a gRPC connection that another server, the *caller*, has opened to this server's peer
+//! port: authenticates the caller, and then serves or refuses its stream.
+//!
+//! Two processes (*instances*) may claim the same server id, for example after a machine was
+//! copied. This server then *probes*: it dials the member's address to see which process answers
+//! there.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

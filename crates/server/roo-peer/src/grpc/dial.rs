@@ -1,4 +1,6 @@
-//! Dials a peer and opens a gRPC stream.
+//! Dials (connects to) another RooKeeper server, and opens a gRPC stream. In the handshake, each
+//! side identifies itself with a `Hello`, and authenticates if that is configured. The stream then
+//! carries election votes, queries, or a *link*: the traffic between a learner and its leader.
 
 use std::error::Error;
 use std::future::Future;

@@ -420,7 +420,8 @@ fn inform_and_activate(it: Proposal, leader: ServerId) -> Kind {
     })
 }
 
-/// Encodes one entry of a ping's `witnessed` list.
+/// Encodes one entry of a ping's `witnessed` list: a voter, and a committed zxid that it's known
+/// to have had on disk.
 const fn witnessed_entry((id, zxid): (ServerId, Zxid)) -> pb::Witnessed {
     pb::Witnessed {
         id: id.0,

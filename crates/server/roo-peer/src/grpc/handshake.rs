@@ -1,4 +1,6 @@
-//! The handshake: the first frame in each direction, and the checks that both sides make.
+//! The handshake that begins every gRPC stream between two RooKeeper servers. Each side sends a
+//! `Hello` that identifies it, and checks the other's. This module has the checks that both sides
+//! make, and the log messages that explain a refusal.
 
 use bytes::Bytes;
 use roo_proto::ids::ServerId;

@@ -128,7 +128,7 @@ async fn maintain_election_port(shared: Arc<Shared>, mut bound: Result<(), Start
     }
 }
 
-// Compat: C-122 (by default, waits without a limit for its name to resolve)
+// Compat: C-122 in differences.md: (by default, waits without a limit for its name to resolve)
 /// Whether to stop retrying. A name may appear in DNS, or start to resolve to this host, at any
 /// time. But if the port is in use, it belongs either to the old process of this server, which will
 /// end soon, or to another program, which will not.

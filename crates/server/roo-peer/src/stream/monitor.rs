@@ -1,5 +1,6 @@
-//! Tells a slow connection from a dead one. That must happen at the socket: the layers above it get
-//! nothing until a TLS record and a gRPC message are complete.
+//! Tells a slow connection to another server from a dead one, by watching whether bytes still
+//! arrive. That must happen at the socket: the layers above it get nothing until a TLS record and a
+//! gRPC message are complete.
 
 use std::io;
 use std::pin::Pin;

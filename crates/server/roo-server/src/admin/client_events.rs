@@ -1,5 +1,9 @@
-//! Describes ended sessions and recursive deletes. Only a client's own server knows its address, and that
-//! server may be down, so the leader records them too.
+//! Records ended sessions and recursive deletes in the event log, which `roo events` and the web
+//! console show. The replica thread only takes brief notes while it applies transactions; the
+//! housekeeping thread periodically turns them into events here, and adds who the client was.
+//!
+//! Only the server to which a client is connected knows its address. That server may be down, so
+//! the leader records these events, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -148,7 +148,7 @@ pub const COMMANDS: &[Command] = &[
         "Server stats reset.\n".into()
     }),
     public(&["stats", "stat"], |admin, _| json(admin.stats())).text(Admin::stats_text),
-    // Compat: C-70 Apache's server has no such command.
+    // Compat: C-70 in differences.md: Apache's server has no such command.
     public(&["status", "peer"], |admin, _| json(admin.status()))
         .text(Admin::status_text)
         .without_leader(),

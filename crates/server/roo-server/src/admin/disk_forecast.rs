@@ -1,4 +1,5 @@
-//! Estimates when the disk with the logs will be full.
+//! Estimates in how many days the disk with the transaction logs will be full, from the last day's
+//! samples of its free space. The server's status and the web console show the result.
 
 use std::collections::VecDeque;
 

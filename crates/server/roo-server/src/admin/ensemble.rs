@@ -128,7 +128,8 @@ impl Admin {
         })
     }
 
-    // Compat: C-205 the traffic on links to other servers isn't counted for each observer.
+    // Compat: C-205 in differences.md: the traffic on links to other servers isn't counted for each
+    // observer.
     pub(super) fn observers(&self) -> impl Serialize {
         let status = self
             .metrics

@@ -5,7 +5,7 @@ use super::response::Pairs;
 
 /// The version that clients see. Many parse it to learn what the server can do, so it names the
 /// Apache release whose protocol this is.
-// Compat: C-01 the revision names RooKeeper.
+// Compat: C-01 in differences.md: the revision names RooKeeper.
 pub const VERSION: &str = concat!(
     "3.10.0-rookeeper-",
     env!("CARGO_PKG_VERSION"),
@@ -15,7 +15,7 @@ pub const VERSION: &str = concat!(
 );
 
 /// Java's keys, with the equivalent values of this process.
-// Compat: C-03 there is no Java to describe.
+// Compat: C-03 in differences.md: there is no Java to describe.
 pub(super) fn environment() -> Pairs<String, String> {
     let uname = rustix::system::uname();
     let host = uname.nodename().to_string_lossy().into_owned();

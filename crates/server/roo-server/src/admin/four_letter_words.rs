@@ -67,10 +67,11 @@ impl Admin {
             FourLetterWord::Ruok => text(self),
             FourLetterWord::Isro => "null".into(),
             FourLetterWord::Hash => NOT_SERVING.into(),
-            // Compat: C-143 Apache omits the version here. It lets our tools recognise RooKeeper
-            // without sending a word that Apache doesn't know.
+            // Compat: C-143 in differences.md: Apache omits the version here. It lets our tools
+            // recognise RooKeeper without sending a word that Apache doesn't know.
             FourLetterWord::Srvr => format!("{NOT_SERVING}\nServer version: {VERSION}\n"),
-            // Compat: C-143 our own metrics say why there is no leader. Probes only look for Apache's.
+            // Compat: C-143 in differences.md: our own metrics say why there is no leader. Probes
+            // only look for Apache's.
             FourLetterWord::Mntr => {
                 let own: String = text(self)
                     .split_inclusive('\n')

@@ -1,4 +1,9 @@
-//! What a server tells operators about damage to its data, and about its recovery.
+//! Reports the health of this server's data for its status: the damage that it has found
+//! (*findings*), and whether it's *recovering*, which means that it may have lost data and needs a
+//! leader's copy.
+//!
+//! A periodic check also logs a failing disk or a tree that is close to its memory limit, and picks
+//! up the requests that `roo recover` leaves in the data directory.
 
 use std::sync::atomic::Ordering;
 

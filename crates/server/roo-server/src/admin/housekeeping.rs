@@ -1,5 +1,6 @@
-//! A timer thread for small periodic tasks. None of them may access the disk on this thread, which
-//! must keep running to report that the disk is stalled.
+//! A timer thread for small periodic tasks, such as warning of a stalled disk or a missing leader,
+//! and sampling metrics for the web console. No task may access the disk on this thread, which must
+//! keep running to report that the disk is stalled.
 
 use std::io;
 use std::sync::Arc;

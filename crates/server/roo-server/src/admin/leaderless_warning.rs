@@ -1,5 +1,8 @@
 //! Logs at intervals that there is no leader, and the likely reason. Without this, an election that
 //! reaches too few servers would fail silently.
+//!
+//! One such reason is *recovering* voters: they may have lost data, so they count towards no
+//! quorum.
 
 use std::collections::BTreeSet;
 

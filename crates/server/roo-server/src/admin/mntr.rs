@@ -52,7 +52,8 @@ impl Admin {
         let lines = metrics.0.iter().map(|(name, value)| match value {
             Value::Count(value) => format!("zk_{name}\t{value}\n"),
             Value::Signed(value) => format!("zk_{name}\t{value}\n"),
-            // Compat: C-226 ClickHouse's table `system.zookeeper_info` can't read Apache's decimals.
+            // Compat: C-226 in differences.md: ClickHouse's table `system.zookeeper_info` can't
+            // read Apache's decimals.
             Value::Decimal(ms) if has_clickhouse && name == "avg_latency" => {
                 format!("zk_{name}\t{ms:.0}\n")
             }

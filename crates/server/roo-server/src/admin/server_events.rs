@@ -1,4 +1,6 @@
-//! Notices what happens to this server and its followers: starts, pauses, a slow disk, and lost servers.
+//! Records what happens to this server in the event log, which `roo events` and the web console
+//! show: starts and stops, pauses of the whole process, a slow disk and, while it leads, the
+//! members that it has lost contact with.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

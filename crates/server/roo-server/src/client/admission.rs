@@ -6,6 +6,9 @@
 //! idle clients ping, so that no session expires. A request that would need a longer delay is
 //! served at that cap if it's small, and rejected otherwise. So a client can exceed its limit only
 //! by about as much work as its pings cause, which are never limited.
+//!
+//! The list of delayed connections also has those that wait for a renewal of the server's *lease*:
+//! the time for which it may serve clients without hearing from a leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The reasons for which a connection's input has to wait, apart from the limits of tenants.
+//! Decides whether an I/O thread must hold back a client's requests: for example, because the
+//! client has too many in flight or doesn't read its replies, memory is short, or the server's
+//! lease is too old. The rate limits of individual applications are in `admission`.
 //!
 //! A server's *lease* is the time for which it may serve clients without hearing from a leader.
 

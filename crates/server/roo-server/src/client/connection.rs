@@ -2,6 +2,11 @@
 //!
 //! `input` holds incomplete packets and those that can't be served yet. `output` holds bytes that
 //! the socket can't take yet. While the client is idle, both are empty and use no memory.
+//!
+//! Input may have to wait for the connection's *turn* on its I/O thread; the rate limit of a
+//! *tenant* (a subtree or client identity with its own limits); a *read index* (the zxid that a
+//! linearizable read must see, which the leader confirms); or a renewal of the server's *lease*
+//! (the time for which it may serve clients without hearing from a leader).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};

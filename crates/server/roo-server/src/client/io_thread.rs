@@ -4,6 +4,10 @@
 //! state and its own data once to take the outbox and serve the packets, writes to the sockets, and
 //! passes events to the replica. Only requests that must be ordered go to another thread. The
 //! [`Scheduler`] keeps each round short.
+//!
+//! The *replica* is the state machine that orders writes, on its own thread. It puts replies and
+//! watch events into this thread's *outbox*. A *read index* is the zxid that a linearizable read
+//! must see, which the leader confirms.
 
 mod accepting;
 mod auditing;

@@ -133,17 +133,20 @@ impl ServeContext<'_> {
     }
 
     /// The content of the virtual node at `path`, if there is one.
-    // Compat: C-220 Apache has none of the nodes that announce ClickHouse's extensions.
+    // Compat: C-220 in differences.md: Apache has none of the nodes that announce ClickHouse's
+    // extensions.
     fn virtual_node_data(&self, conn: &Connection, path: &str) -> Option<Vec<u8>> {
-        // Compat: C-227 announces paginated lists of children, which Apache lacks.
+        // Compat: C-227 in differences.md: announces paginated lists of children, which Apache
+        // lacks.
         if path == pages::ANNOUNCEMENT {
             return Some(pages::EXTENSIONS.into());
         }
-        // Compat: C-331 announces the feed of changes, which Apache lacks.
+        // Compat: C-331 in differences.md: announces the feed of changes, which Apache lacks.
         if path == feed::ANNOUNCEMENT {
             return self.state.change_buffer().is_enabled().then(Vec::new);
         }
-        // Compat: C-354 announces the operations that restore a node's counters, which Apache lacks.
+        // Compat: C-354 in differences.md: announces the operations that restore a node's counters,
+        // which Apache lacks.
         if path == restore::ANNOUNCEMENT {
             return self.shared.ensemble.has_extensions().then(Vec::new);
         }

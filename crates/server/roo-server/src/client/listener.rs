@@ -211,8 +211,8 @@ impl ClientListener {
     /// Listens on the client addresses in this server's `server.N` line, and closes the ports that
     /// the line no longer has.
     pub fn update_ports(&self, ensemble: &Ensemble, me: ServerId) {
-        // Compat: C-270 if the line has no client port at all, the ports stay open; Apache closes
-        // them.
+        // Compat: C-270 in differences.md: if the line has no client port at all, the ports stay
+        // open; Apache closes them.
         let line = ensemble.members.get(&me);
         let Some(line) = line.filter(|line| line.client_addresses().next().is_some()) else {
             return;

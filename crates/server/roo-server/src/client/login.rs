@@ -101,7 +101,7 @@ impl ServeContext<'_> {
     }
 
     /// Holds back the result of a login, but not so long that the client gives up.
-    // Compat: C-241 Apache doesn't limit password attempts.
+    // Compat: C-241 in differences.md: Apache doesn't limit password attempts.
     fn hold_login(
         &mut self,
         slot: u32,
@@ -138,7 +138,7 @@ impl ServeContext<'_> {
         }
         // Every request carries the identities to the leader, and every ACL with the scheme `auth`
         // copies them.
-        // Compat: C-80 Apache doesn't limit their size.
+        // Compat: C-80 in differences.md: Apache doesn't limit their size.
         if auth::bytes_of(&all) > limits::IDENTITIES_BYTES {
             Counters::inc(&self.shared.stats.counters.identities);
             tracing::warn!(peer = %conn.peer, "closed a client with too many identities");

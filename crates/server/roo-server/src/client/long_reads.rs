@@ -287,7 +287,7 @@ impl ServeContext<'_> {
     }
 
     /// Reserves the memory for a long list; `None` if there isn't enough.
-    // Compat: C-352 Apache ZooKeeper builds any number of long lists at once.
+    // Compat: C-352 in differences.md: Apache ZooKeeper builds any number of long lists at once.
     fn begin_long_list(&mut self, conn: &mut Connection, node: NodeId) -> Option<Box<Listing>> {
         self.work += self.state.tree.num_children(node) as usize * WORK_PER_CHILD;
         let bytes = Some(Listing::size(self.state, node)).filter(|it| *it < MAX_LIST_BYTES)?;

@@ -4,6 +4,8 @@
 //! Each connection is served in a *turn*: a *light* one for cheap requests, or a *full* one with a
 //! larger work budget (see `scheduler`). Reads that take several turns are in `long_reads`, and
 //! authentication is in `login`.
+//! A read may have to wait for a *read index*: the zxid that a linearizable read must see, which
+//! the leader confirms. A *tenant* is a subtree or client identity with its own limits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -207,7 +209,7 @@ impl ServeContext<'_> {
         at
     }
 
-    // Compat: C-350 Apache ZooKeeper accepts a handshake as long as any request.
+    // Compat: C-350 in differences.md: Apache ZooKeeper accepts a handshake as long as any request.
     fn max_packet_bytes(&self, conn: &Connection) -> usize {
         /// The size limit for a handshake. A real one has 45 bytes. Connections that never finish a
         /// long one must not take the memory of clients with a session.
@@ -293,8 +295,8 @@ impl ServeContext<'_> {
         bytes: &[u8],
     ) -> Option<usize> {
         let length = frame::LENGTH_SIZE + packet.len();
-        // Compat: C-228 protocol versions 10 to 12 select ClickHouse's wire format; Apache ignores
-        // them.
+        // Compat: C-228 in differences.md: protocol versions 10 to 12 select ClickHouse's wire
+        // format; Apache ignores them.
         let selection = Selection::of(packet).filter(|_| self.config.keeper_extensions);
         let Some(selection) = selection else {
             self.handshake(slot, conn, packet);

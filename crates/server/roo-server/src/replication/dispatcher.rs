@@ -1,5 +1,9 @@
-//! Puts replies and watch events into the outboxes of the I/O threads while transactions are
-//! applied.
+//! Delivers replies and watch events while the replica thread applies committed transactions. That
+//! thread writes to no client's socket. Instead, each I/O thread has an *outbox*: a queue that this
+//! module fills, and from which the I/O thread sends to its connections.
+//!
+//! Reads must wait while transactions are applied, so the dispatcher also estimates the *work*
+//! done, by which the replica thread decides when to unlock the state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Records each change of this server's role, with its cause and duration, and each change of the members.
+//! Records each change of this server's role (such as leader or follower) with its cause and
+//! duration, and each change of the ensemble's members. `roo events` and the web console show them.
 
 use std::cell::Cell;
 

@@ -1,4 +1,7 @@
-//! Carries out `roo recover` among running servers; [`roo_zab::forced_recovery`] makes the decisions.
+//! Carries out a *forced recovery* among running servers: the ensemble can't elect a leader, and an
+//! operator has accepted with `roo recover` that writes may be lost. The servers that are present
+//! then continue from the most recent data among them. [`roo_zab::forced_recovery`] makes the
+//! decisions.
 //!
 //! The command reaches one server, the *coordinator*, through its [`Mailbox`]. That server queries
 //! the others over the peer port. It never sends them the order to recover: it tells them that

@@ -1,7 +1,9 @@
-//! Tells the other servers that the replica thread is busy, and not dead.
+//! Tells the other servers that the replica thread, which orders and applies writes, is busy and
+//! not dead.
 //!
-//! Heartbeats are only sent between two steps of the replica. Within a step, its loops report their
-//! [`Progress`] here. A thread that is blocked or frozen reports none, and is replaced as usual.
+//! The thread only sends heartbeats between two steps of its work, so a long step could make the
+//! others time out. Its loops therefore report their [`Progress`] here, which sends signs of life.
+//! A thread that is blocked or frozen reports none, so the others still detect that failure.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

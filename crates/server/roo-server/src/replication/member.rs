@@ -1,5 +1,8 @@
-//! The parts of a server that only an ensemble needs: its epochs, Zab, and the links to the other
-//! servers.
+//! Sets up what a member of an ensemble needs and a standalone server doesn't: the settings of the
+//! consensus protocol Zab, and the connections (*links*) to the other servers.
+//!
+//! The *active* ensemble is the one whose quorums count. The *configured* ensemble is the list of
+//! servers in zoo.cfg, which may differ from it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

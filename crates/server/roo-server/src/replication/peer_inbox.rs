@@ -1,5 +1,8 @@
-//! Passes messages from other servers to the replica's inbox. The slices of a snapshot bypass the
-//! replica and go to the storage thread.
+//! Passes messages from other servers to the *inbox*, the input queue of the replica thread. The
+//! *slices* (parts) of a leader's snapshot bypass that thread and go to the storage thread.
+//!
+//! A *link* is the connection between a learner and its leader. Its *window* limits the bytes that
+//! have been received but not yet processed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -22,7 +22,7 @@ use crate::start_error::StartError;
 
 /// Sets up authentication between servers. Returns the logins (`None` if they are disabled) and,
 /// with Kerberos, a handle that keeps the keytab's reload thread running until it's dropped.
-// Compat: C-302 unlike Apache, the server starts even if no KDC is reachable.
+// Compat: C-302 in differences.md: unlike Apache, the server starts even if no KDC is reachable.
 pub(crate) fn start(
     config: &PeerLoginConfig,
     auth: &AuthSettings,
@@ -97,8 +97,8 @@ impl TicketSource for KdcClient {
         ticket.map_err(TicketError::Kerberos)
     }
 
-    // Compat: C-303 we audit the ticket for each member; Apache audits each section of the JAAS
-    // file.
+    // Compat: C-303 in differences.md: we audit the ticket for each member; Apache audits each
+    // section of the JAAS file.
     fn record(&self, event: TicketEvent, has_succeeded: bool) {
         let operation = match event {
             TicketEvent::Login => "login",

@@ -2,6 +2,10 @@
 //! effects, and applies committed transactions while it holds the state's lock. It doesn't block:
 //! slow work goes to the queues of other threads. The only exception is a standalone server with a
 //! fast disk, which syncs a few records here ([`Storage`]).
+//!
+//! The *replica* is the server's state machine. It does no I/O, but returns *effects*, such as
+//! sending a message or logging a record. A *read index* is the zxid that a linearizable read must
+//! see. The *history thread* reads the log for learners that need to catch up.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

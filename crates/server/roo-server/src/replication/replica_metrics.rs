@@ -192,7 +192,8 @@ impl ReplicaMetrics {
                 stats.leader_unavailable_time.add(unavailable_ms);
             }
         }
-        // Compat: C-71 unlike in Apache, the sync time includes connecting to the leader.
+        // Compat: C-71 in differences.md: unlike in Apache, the sync time includes connecting to
+        // the leader.
         let elected = self.zab_state.map_or(now, |(_, since)| since);
         let took = now.millis_since(elected);
         match role {

@@ -1,4 +1,7 @@
 //! Opens the data directory, and loads the state, identity and secrets that a server starts with.
+//!
+//! The *history* is a snapshot and the logged transactions after it. The *admin token* is a secret
+//! in the data directory, with which users who can read it may run admin commands.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};

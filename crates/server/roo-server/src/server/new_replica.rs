@@ -1,4 +1,5 @@
-//! Creates the replica of a server from its configuration.
+//! Creates a server's *replica* at startup, from its configuration and the loaded files. The
+//! replica is the state machine that orders writes and tracks sessions; it does no I/O itself.
 
 use roo_base::random::random;
 use roo_config::ServerConfig;

@@ -1,4 +1,5 @@
-//! What `roo recover` does in a server's data directory.
+//! The part of `roo recover` that works in a server's data directory. Operators run that command to
+//! continue with the data that is left after servers or files were lost.
 //!
 //! It talks to a running member through [`Coordinator`]. For a stopped server, [`examine`] does
 //! *trial starts*, whose writes stay in memory, and [`force`] or [`rejoin`] changes the files.

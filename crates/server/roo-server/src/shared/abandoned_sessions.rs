@@ -80,7 +80,7 @@ impl AbandonedSessions {
     }
 
     /// Whether `address` may open a session. At twice the limit, only those that have abandoned none may.
-    // Compat: C-353 Apache ZooKeeper accepts any number of sessions.
+    // Compat: C-353 in differences.md: Apache ZooKeeper accepts any number of sessions.
     pub(crate) fn admits(&self, address: IpAddr) -> bool {
         let own = self.by_address.get(&network(address)).copied().unwrap_or(0);
         let total = self.sessions.len();

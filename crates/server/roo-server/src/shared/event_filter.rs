@@ -1,4 +1,5 @@
-//! Decides which watchers may see an event, in limited time.
+//! Checks whether a node's ACL lets each watching client see a watch event, and limits the time
+//! that the replica thread spends on that while it applies transactions.
 //!
 //! These checks cost the product of events, watchers, ACL entries and identities, and a committed
 //! transaction can't be refused. So when the expensive ones have used up their share of the replica

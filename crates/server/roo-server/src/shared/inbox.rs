@@ -1,4 +1,6 @@
-//! The inbox of the replica thread.
+//! The *inbox*: the queue through which other threads send events and queries to the replica
+//! thread. That thread alone owns the *replica*, the state machine that orders writes and tracks
+//! sessions.
 
 use std::sync::mpsc;
 use std::time::Duration;

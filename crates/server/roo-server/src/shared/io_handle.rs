@@ -1,5 +1,9 @@
 //! The interface through which other threads reach an I/O thread: its outbox, its clients' sessions
 //! and watches, and new connections and settings.
+//!
+//! An I/O thread serves the sockets of some of the clients. Its *outbox* queues the replies and
+//! watch events that other threads have produced for them. A *read index* is the zxid that a
+//! linearizable read must see, which the leader confirms.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
-//! What the replica thread notes about ended sessions and recursive deletes. Another thread looks up the
-//! clients, and turns the notes into events.
+//! Takes notes about ended sessions and recursive deletes while the replica thread applies
+//! transactions, so that operators can find out why nodes have disappeared. Another thread looks up
+//! the clients, and turns the notes into entries for `roo events`.
+//!
+//! A recursive delete usually arrives as many single deletions. So it's recognised as a *run*:
+//! deletions that one session makes in a row.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,7 @@
 //! The secrets from which session passwords are derived, as they become known while a server runs.
+//!
+//! A client needs its session's password to reconnect, to any server. Deriving passwords from a
+//! secret keeps other clients from computing them, but every server must have that secret.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,6 +1,10 @@
 //! Coordinates the snapshot thread with the storage thread. A snapshot is *published* (renamed to
 //! its final name) only when the log is durable up to its zxid, and never after the history has
 //! been replaced. [`DurableLog`] decides that, and the storage thread keeps it up to date.
+//!
+//! The *history* is the server's snapshot and log. It's *replaced* when the server truncates its
+//! log or installs the leader's snapshot. A snapshot that was begun before then may contain
+//! transactions that the ensemble has discarded.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
-//! Purges at the configured interval, and keeps the disks from filling up in between (ADR 0065). It runs
-//! on the snapshot thread, also in the pauses of a snapshot.
+//! Purges (removes old snapshots and logs) at the configured interval. In between, it watches the
+//! free disk space, and removes files early or slows down the log so that the disks don't fill up
+//! (ADR 0065). It runs on the snapshot thread, also in the pauses of a snapshot.
+//!
+//! A *replaced history* is the snapshots and logs that the server moved aside when it took over its
+//! leader's data.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

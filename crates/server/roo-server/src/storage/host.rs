@@ -1,5 +1,6 @@
-//! Gives `roo-node`'s storage worker what it needs from the real server: the tree in memory, the
-//! leader's snapshot from the network, and the configuration files.
+//! The real server's implementation of `Host`; the simulator has another. Through it, `roo-node`'s
+//! storage worker, which changes the data files, reaches the tree in memory, the configuration
+//! files, and the leader's snapshot, which arrives from the network in parts called *slices*.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;

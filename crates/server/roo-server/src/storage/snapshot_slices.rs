@@ -1,4 +1,7 @@
-//! Reads a snapshot from the state, and unlocks the state between its slices.
+//! Serialises the state (tree and sessions) as a snapshot, for a file or for a learner. It works in
+//! *slices* of a limited number of nodes, and unlocks the state in between, so that the server
+//! keeps serving. The snapshot is still consistent, because the state copies a node's old content
+//! into it before changing that node.
 
 use parking_lot::RwLockWriteGuard;
 use roo_state::snapshot::SnapshotMeta;

@@ -6,6 +6,9 @@
 //!
 //! A snapshot gets its final name only when the log has caught up with it
 //! ([`roo_replica::durable_log`]).
+//!
+//! A snapshot is abandoned if the server's *history* (its snapshot and log) is replaced by the
+//! leader's meanwhile. A *recovering* server is one that may have lost data.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -180,7 +180,8 @@ const LOGGER: &str = "o.a.z.a.Slf4jAuditLogger";
 
 /// Appends a value without the characters that could forge a line or a field, or control a
 /// terminal.
-// Compat: C-190 Apache ZooKeeper removes control characters or, before 3.9.6, doesn't escape them.
+// Compat: C-190 in differences.md: Apache ZooKeeper removes control characters or, before 3.9.6,
+// doesn't escape them.
 fn put_escaped(line: &mut String, value: &str, is_special: impl Fn(char) -> bool) {
     // Some programs treat the Unicode line and paragraph separators as line breaks.
     let is_special = |c: char| is_special(c) || matches!(c, '\u{2028}' | '\u{2029}');

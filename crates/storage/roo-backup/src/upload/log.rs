@@ -1,5 +1,5 @@
 //! Reads committed transactions from a running server's log, to build segments for the backup and
-//! to verify existing ones.
+//! to verify existing ones. A *segment* is one file of the backup, with consecutive transactions.
 
 use std::io;
 use std::iter;

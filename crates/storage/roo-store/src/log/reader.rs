@@ -196,8 +196,8 @@ impl FileReader {
         }
     }
 
-    /// Compat: C-06 a server that stops while creating a log leaves a partial header; nothing in
-    /// such a file was ever acknowledged. Apache refuses to start from it.
+    /// Compat: C-06 in differences.md: a server that stops while creating a log leaves a partial
+    /// header; nothing in such a file was ever acknowledged. Apache refuses to start from it.
     fn has_truncated_header(&mut self) -> Result<bool, StoreError> {
         let len = usize::try_from(self.len).unwrap_or(usize::MAX);
         if len >= encryption::HEADER_LEN || !self.fill(len)? {
@@ -618,7 +618,8 @@ impl LogReader {
             if self.records == 0 && zxid <= self.base {
                 continue;
             }
-            // Compat: C-219 Apache's server may log records twice; skip identical copies.
+            // Compat: C-219 in differences.md: Apache's server may log records twice; skip
+            // identical copies.
             if self.records > 0 && zxid <= self.last && self.is_repeated()? {
                 continue;
             }
@@ -708,8 +709,9 @@ impl LogReader {
         let reader = FileReader::open(self.disk.as_ref(), &file.path, self.max_payload)?;
         self.opened.push(file.path.clone());
         if reader.ending() == Some(&FileEnd::Blank) {
-            // Compat: C-06 a newest file that holds only zeros, as after a power failure, is
-            // ignored like an empty one; Apache fails with an error about its magic number.
+            // Compat: C-06 in differences.md: a newest file that holds only zeros, as after a power
+            // failure, is ignored like an empty one; Apache fails with an error about its magic
+            // number.
             if !self.files.is_empty() {
                 return Err(reader.bad_header());
             }

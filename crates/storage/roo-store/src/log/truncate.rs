@@ -1,4 +1,5 @@
-//! Truncates the history in the logs. Java: `FileTxnLog.truncate`.
+//! Removes the records after a given zxid from the transaction logs, as when a new leader doesn't
+//! have them. Java: `FileTxnLog.truncate`.
 //!
 //! Whole files are removed first, newest first, and each removal is durable before the next one. So
 //! if the machine stops halfway, a prefix of the old history remains.

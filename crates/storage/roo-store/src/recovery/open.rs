@@ -1,8 +1,14 @@
-//! Decides whether a server can trust its files, and makes them safe to continue from.
+//! Decides at startup whether a server can trust its *history* (a snapshot and the log records
+//! after it), and makes the files safe to continue from.
 //!
-//! The history is compared with `roo.state`; the files' [`Origin`] determines how much that proves.
-//! If data may be missing, a member starts as recovering, and a standalone server refuses to start.
-//! [`crate::invariants`] defines the terms and the invariants that are named here.
+//! The history is compared with the file `roo.state`, which has the *durable mark* (the zxid up to
+//! which the log was synced) and each epoch's *predecessor* (the last zxid before it). The files'
+//! [`Origin`] determines how much that proves.
+//!
+//! If data may be missing, a member of an ensemble starts as *recovering*: it counts towards no
+//! quorum until it has a leader's history. A standalone server refuses to start. In a *forced*
+//! start, an operator has accepted the loss with `roo recover`. [`crate::invariants`] defines the
+//! invariants that are named here.
 
 use std::path::PathBuf;
 use std::sync::Arc;

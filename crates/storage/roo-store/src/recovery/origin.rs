@@ -1,6 +1,9 @@
-//! Where the files of a data directory come from, which determines what `roo.state` can prove.
+//! Where the files of a data directory come from: an ordinary restart, a copy, or another program.
+//! A starting server checks its logs against the file `roo.state` to detect lost data, and the
+//! origin determines how far it can trust that file.
 //!
-//! The *durable mark* in `roo.state` is the zxid up to which the log is known to be synced.
+//! The *durable mark* in `roo.state` is the zxid up to which the log is known to be synced. A *live
+//! copy* is one that may have been made while a server was writing the files.
 
 /// Where the files come from. A start determines this once, before it reads the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,11 @@
-//! The first step of a start: reads the metadata files, and decides what they prove. Nothing is written
-//! until [`super::open()`] has also verified the history.
+//! The first step of a server's start: reads `roo.meta` (which cluster the directory belongs to)
+//! and `roo.state` (how far the log was synced), and decides whether data may have been lost.
+//! Nothing is written until [`super::open()`] has also verified the *history*: the snapshot and the
+//! logs.
 //!
-//! The *pair id* is a random number that shows that `dataDir` and `dataLogDir` belong together.
+//! The *pair id* is a random number that shows that `dataDir` and `dataLogDir` belong together. A
+//! member of an ensemble that may have lost data starts as *recovering*, and counts towards no
+//! quorum. In a *forced* start, an operator has accepted the loss with `roo recover`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,9 @@
-//! Reads the longest prefix of the history that can be verified. Changes nothing on disk.
+//! Reads a starting server's *history* (a snapshot and the log records after it) as far as it can
+//! be verified. Changes nothing on disk.
+//!
+//! Two facts in the file `roo.state` reveal missing records: the *durable mark*, the zxid up to
+//! which the log was synced, and each epoch's *predecessor*, the last zxid before it. A *live copy*
+//! is a directory that may have been copied while a server was writing to it.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -202,7 +207,8 @@ impl Scan {
     }
 
     /// Whether the logs, if any, begin with the first transaction.
-    // Compat: C-231 Apache's servers before 3.5 wrote no snapshot at the first start.
+    // Compat: C-231 in differences.md: Apache's servers before 3.5 wrote no snapshot at the first
+    // start.
     fn begins_empty(
         &self,
         disk: &dyn Disk,

@@ -9,7 +9,8 @@
 //! An answer leaves out the first `skip` bytes of the records, and may end within one.
 //!
 //! A *position* is a server's current epoch and last zxid. A *run* is a sequence of intact records
-//! with consecutive zxids.
+//! with consecutive zxids. A *lineage* lists a server's epochs with a random token for each, which
+//! shows whether equal zxids on two servers name the same record.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,5 @@
-//! A disk whose reads reach the device: the page cache would hide damage until the next reboot.
+//! A wrapper around a disk whose reads bypass the page cache. A running server uses it to check its
+//! files for damage, which the cache would hide until the next reboot.
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Keeps the lineage in `roo.state` in step with the history ([invariant](crate::invariants)
-//! *Matching lineage*).
+//! Updates the lineage in the file `roo.state` when a server's history (its snapshot and log)
+//! changes, so that the two match even after a crash ([invariant](crate::invariants) *Matching
+//! lineage*).
 //!
 //! A *lineage* lists a history's epochs with a random token for each, which shows whether equal
 //! zxids name the same records. A new *timeline* begins when an ensemble continues from a history

@@ -1,4 +1,5 @@
-//! Repairs the damage that [`crate::scrub`] finds, from what the running server has in memory.
+//! Repairs damaged files from what the running server has in memory. The damage is found by a
+//! *scrub* ([`crate::scrub`]), the server's background check of its own files.
 //!
 //! All appended records must have been synced when these methods are called. Their errors leave the
 //! store usable: ending the process would lose the only good copy.

@@ -291,8 +291,8 @@ impl Container {
             return Ok(String::new());
         }
         settings.option(SWITCH, "authProvider.sasl", SASL);
-        // Compat: C-291 Bitnami's image restricts the ACL of `/` at its first start. We have no
-        // script for that, so every client must log in instead.
+        // Compat: C-291 in differences.md: Bitnami's image restricts the ACL of `/` at its first
+        // start. We have no script for that, so every client must log in instead.
         settings.option(SWITCH, "sessionRequireClientSASLAuth", "true");
         section("Server", &self.users("ZOO_SERVER", SWITCH)?)
     }

@@ -1,4 +1,8 @@
-//! `watch`: prints changes as they happen.
+//! `roo watch`: prints the changes of a node or a subtree as they happen.
+//!
+//! By default, it uses a watch. `--list` and `--since` use RooKeeper's *change feed*, which returns
+//! every change exactly once from the server's buffer of recent changes. A *position* is a point in
+//! the feed from which a later command can resume.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The names and the data of a queue's nodes.
+//! How the queue recipe names its nodes and encodes their data. Each *layout* matches a queue class
+//! of Apache Curator (Java) or kazoo (Python), so that this client can share a queue with them.
 
 use bytes::{Buf as _, Bytes};
 use roo_proto::path::join;

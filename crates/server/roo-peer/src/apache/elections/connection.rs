@@ -1,4 +1,5 @@
-//! An open election connection with an Apache ZooKeeper server.
+//! Sends and receives *notifications* (leader election votes) on an open connection with an Apache
+//! ZooKeeper server, in an ensemble that has both kinds of servers.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The admin commands for `roo cert`, `roo token` and `--adopt`.
+//! The admin commands behind `roo cert`, `roo token`, and the option `--adopt` of `roo init` and
+//! `roo join`. They report whom this server trusts, and let it be *adopted*: restarted with the
+//! certificates and TLS settings that those commands have prepared.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! Hands leadership over, for example before the leader is restarted.
+//! The admin command behind `roo leader transfer`, which makes the leader hand its role to a
+//! follower, for example before the leader is restarted.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,6 @@
-//! Adds, removes and replaces members for `roo member`. Zab plans the steps.
+//! The admin command behind `roo member`, which adds, removes or replaces a server of the ensemble.
+//! Each call asks the leader's consensus state machine (Zab) for the next step, such as waiting for
+//! the new server to catch up or proposing a reconfiguration, and reports the progress.
 
 use roo_proto::ensemble::{Member, parse_member};
 use roo_proto::ids::ServerId;

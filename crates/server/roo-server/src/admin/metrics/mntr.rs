@@ -70,7 +70,8 @@ fn put_summary(out: &mut Vec<(String, Value)>, name: &str, sums: &Tally) {
     put("sum", sums.total.into());
 }
 
-// Compat: C-02 percentiles are calculated from all measurements; Apache uses a sample.
+// Compat: C-02 in differences.md: percentiles are calculated from all measurements; Apache uses a
+// sample.
 fn put_percentiles(out: &mut Vec<(String, Value)>, name: &str, percentiles: Option<&Percentiles>) {
     for (prefix, per_mille) in PERCENTILES {
         let value = percentiles.map_or(0, |percentiles| percentiles.percentile(per_mille));

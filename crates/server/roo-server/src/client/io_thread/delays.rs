@@ -1,5 +1,8 @@
 //! Keeps an I/O thread's tenant limits up to date, and resumes the connections that were delayed by
 //! a rate limit or by waiting for the leader to renew this server's lease.
+//!
+//! A *tenant* is a subtree or client identity with its own limits. The *lease* is the time for
+//! which this server may serve clients without hearing from a leader.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! If client connections use too much memory in total, closes those that are the cause.
+//! Keeps client connections within their share of the server's memory. Each I/O thread reports what
+//! its connections use. If the total is too high, the threads with more than their part close the
+//! largest connections of the addresses that use the most.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

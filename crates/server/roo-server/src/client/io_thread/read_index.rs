@@ -1,6 +1,7 @@
-//! Batches linearizable reads. They wait in their connections' input buffers until the leader has
-//! confirmed a read index, which proves that this server's state is recent enough. The I/O thread
-//! requests one read index for all its waiting reads, and then serves them itself.
+//! Batches *linearizable* reads, which must see every write that was committed before they arrived.
+//! They wait in their connections' input buffers until the leader has confirmed a *read index*: the
+//! zxid that this server's state must have reached. The I/O thread requests one read index for all
+//! its waiting reads, and then serves them itself.
 
 use std::io;
 use std::sync::atomic::Ordering;

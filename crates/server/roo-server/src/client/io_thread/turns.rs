@@ -4,6 +4,9 @@
 //! Each connection is served in a *turn*. A *light turn* only allows cheap requests. Expensive work
 //! needs a *full turn*, which is charged to the round's work budget; if that is used up, the
 //! connection is *deferred* to a later round.
+//!
+//! The *outbox* holds the replies and watch events that other threads have left for this thread's
+//! connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,9 @@
-//! The JSON that `roo recover` and the servers exchange.
+//! The JSON messages of `roo recover`, which makes an ensemble without a leader continue with the
+//! data that is left.
+//!
+//! The command talks to one server, the *coordinator*, which collects an *answer* from each server
+//! about its data. The answers determine the *plan*: whose data to continue from, and with which
+//! voters. A server is *recovering* if it may have lost data, and *intact* otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 

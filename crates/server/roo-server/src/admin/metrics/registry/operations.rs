@@ -7,7 +7,8 @@ use roo_telemetry::stats::durations::index_of;
 
 use super::{Metric, Source};
 
-// Compat: C-273 these counters include rejected writes, most of which Apache omits.
+// Compat: C-273 in differences.md: these counters include rejected writes, most of which Apache
+// omits.
 const fn count(name: &'static str, op: i32) -> Metric {
     Metric {
         name,

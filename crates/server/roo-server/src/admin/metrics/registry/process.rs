@@ -4,7 +4,8 @@ use super::{Metric, counter, gauge, labelled_gauge};
 use crate::admin::response::Value;
 
 /// Exported unless `metricsProvider.exportJvmInfo=false`.
-// Compat: C-213 Apache exports 24 JVM metrics; we only emulate the three that alerts use.
+// Compat: C-213 in differences.md: Apache exports 24 JVM metrics; we only emulate the three that
+// alerts use.
 pub(super) const PROCESS: &[Metric] = &[
     counter(gauge(
         "process_cpu_seconds_total",

@@ -131,7 +131,7 @@ The label `limit` of `roo_limit_reached` has these values.
 const UNUSED: &str = "
 ## Metrics without a value
 
-These describe the implementation of Apache's server.
+The following metrics describe parts of Apache's server that RooKeeper doesn't have.
 They are always 0 or empty, so that tools find the names that they expect:
 
 ";
