@@ -283,45 +283,58 @@ fn invalid_messages_are_refused_with_a_reason() {
     );
 }
 
-/// The file has a frame in each line. Never change it: later versions must understand these bytes.
-#[test]
-fn frames_of_version_0_4_0_keep_their_meaning() {
-    let members = ensemble(&[(1, 1), (2, 2)]);
-    let hello = LocalServer {
+/// The frames that contain no packets, as version 0.5.0 sent them.
+fn control_frames(ensemble: Ensemble) -> Vec<generated::Frame> {
+    let local = LocalServer {
         id: ServerId(1),
-        identity: None,
+        identity: Some(3),
         cluster_id: None,
-        client_ports: crate::ClientPortNumbers::default(),
-        ensemble: members.clone(),
+        client_ports: crate::ClientPortNumbers {
+            plain: Some(2181),
+            secure: Some(2281),
+        },
+        ensemble,
         instance: crate::transport::instances::InstanceId(7),
         own_member: None,
-    }
-    .hello(ServerId(2), Purpose::Follow);
-    let messages = crate::tests::conformance::every_kind(Ensemble::clone(&members));
-    let (mut count, mut old_messages) = (0, Vec::new());
-    for line in include_str!("../../testdata/frames-0.4.0.txt").lines() {
-        match generated::Frame::decode(&*hex::decode(line).unwrap())
-            .unwrap()
-            .kind
-            .unwrap()
-        {
-            Kind::Hello(it) => {
-                let old = decode::hello(&it).unwrap();
-                assert_eq!(
-                    old,
-                    Hello {
-                        major: old.major,
-                        minor: old.minor,
-                        software: old.software.clone(),
-                        ..hello.clone()
-                    }
-                );
-            }
-            Kind::Notification(it) => assert_eq!(decode::notification(it), Ok(looking(5))),
-            Kind::Packets(it) => old_messages.extend(decode::packets(it).unwrap()),
-            other => panic!("{other:?}"),
+    };
+    let hello = |purpose| Hello {
+        minor: 0,
+        software: "RooKeeper 0.5.0".into(),
+        link: roo_zab::message::LinkId(4),
+        nonce: Some([5; 32]),
+        proof: vec![vec![6]],
+        login: Some("token".into()),
+        members_with_secret: vec![ServerId(2)],
+        ..local.hello(ServerId(2), purpose)
+    };
+    vec![
+        encode::hello(&hello(Purpose::Election)),
+        encode::hello(&hello(Purpose::Follow)),
+        encode::hello(&hello(Purpose::Heartbeats)),
+        encode::refusal(RefusalReason::IdInUse, &hello(Purpose::Query)),
+        encode::login("token".into()),
+        encode::challenge([5; 32]),
+        encode::proof(vec![vec![6]]),
+        encode::close("why".into()),
+        encode::query("query".into()),
+        encode::response("response".into()),
+        encode::notification(&looking(5)),
+    ]
+}
+
+/// The file has a frame in each line. Never change it: later versions must understand these bytes.
+#[test]
+fn frames_of_version_0_5_0_keep_their_meaning() {
+    let members = ensemble(&[(1, 1), (2, 2)]);
+    let expected = crate::tests::conformance::every_kind(members.clone());
+    let (mut frames, mut messages) = (Vec::new(), Vec::new());
+    for line in include_str!("../../testdata/frames-0.5.0.txt").lines() {
+        let frame = generated::Frame::decode(&*hex::decode(line).unwrap()).unwrap();
+        match frame.kind {
+            Some(Kind::Packets(it)) => messages.extend(decode::packets(it).unwrap()),
+            _ => frames.push(frame),
         }
-        count += 1;
     }
-    assert_eq!((count, old_messages), (messages.len() + 2, messages));
+    assert_eq!(frames, control_frames(members));
+    assert_eq!(messages, expected);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use roo_proto::acl::Id;
-use roo_proto::ids::SessionId;
+use roo_proto::ids::{SessionId, Time};
 use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::proposal_of;
@@ -163,7 +163,7 @@ fn a_link_keeps_the_order_of_what_is_sent(transport: &Transport) {
     }
 }
 
-/// One message of each kind that version 0.4.0 has, without default values.
+/// One message of each kind that version 0.5.0 has, without default values.
 pub(crate) fn every_kind(ensemble: Ensemble) -> Vec<PeerMessage> {
     let zab = every_kind_of_zab(Arc::new(ensemble));
     let mut all: Vec<_> = zab.into_iter().map(PeerMessage::Zab).collect();
@@ -185,8 +185,12 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         recovery_status,
         kind: PeerKind::RooKeeper,
         priority: 1,
-        is_resuming: false,
+        is_resuming: observer,
         configured,
+    };
+    let ack_epoch = |current_epoch| Message::AckEpoch {
+        current_epoch,
+        last_zxid: zxid,
     };
     vec![
         info(-1, true, RecoveryStatus::Intact, None),
@@ -208,15 +212,11 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
             active: Some(Arc::clone(&ensemble)),
             proposed: Some(Arc::clone(&ensemble)),
         },
-        Message::AckEpoch {
-            current_epoch: None,
-            last_zxid: zxid,
-        },
-        Message::AckEpoch {
-            current_epoch: Some(0),
-            last_zxid: zxid,
-        },
+        ack_epoch(None),
+        ack_epoch(Some(0)),
         lineage(zxid),
+        Message::Fetch { after: zxid },
+        Message::Durable { zxid },
         Message::Diff { upto: zxid },
         Message::Trunc { to: zxid },
         Message::Snap { zxid },
@@ -236,8 +236,8 @@ fn every_kind_of_zab(ensemble: Arc<Ensemble>) -> Vec<Message> {
         Message::Ping {
             round: 9,
             zxid,
-            witnessed: WitnessedZxids::new(),
-            timeout_ms: None,
+            witnessed: WitnessedZxids::from_iter([(leader, zxid)]),
+            timeout_ms: Some(600),
         },
         Message::Pong { round: 9 },
     ]
@@ -276,6 +276,8 @@ fn every_other_kind() -> Vec<PeerMessage> {
             digest: Some(0),
         },
         ToLeader::DigestMismatch,
+        ToLeader::WatchesEnded { session, zxid },
+        ToLeader::Renew { at: Time(11) },
     ];
     let to_learner = [
         ToLearner::SyncDone,
@@ -283,8 +285,10 @@ fn every_other_kind() -> Vec<PeerMessage> {
             session,
             valid: true,
             after: Zxid::new(2, 7),
-            notified_upto: None,
+            notified_upto: Some(zxid),
         },
+        ToLearner::Renewed { at: Time(11) },
+        ToLearner::SessionEnded { session },
         ToLearner::ReadIndexed { id: 1, zxid },
         ToLearner::DigestRequest { zxid },
     ];
@@ -302,19 +306,6 @@ fn both_directions_carry_every_kind_of_message(transport: &Transport) {
     let [one, two] = transport.servers(defaults);
     let (dialled, accepted) = link(&two, &one, 2);
     let mut all = every_kind(members(&[&one, &two]));
-    let (session, zxid) = (SessionId(7), Zxid(5));
-    all.push(PeerMessage::ToLeader(ToLeader::WatchesEnded {
-        session,
-        zxid,
-    }));
-    all.push(PeerMessage::ToLearner(ToLearner::Revalidated {
-        session,
-        valid: true,
-        after: zxid,
-        notified_upto: Some(zxid),
-    }));
-    all.push(PeerMessage::Zab(Message::Durable { zxid }));
-    all.push(PeerMessage::ToLearner(ToLearner::SessionEnded { session }));
     for message in &all {
         two.links.send(dialled, message.clone());
         one.links.send(accepted, message.clone());
