@@ -38,7 +38,7 @@ function classify(event) {
 
 function topicOf({ kind, type, server, session, text }) {
   if (type === 'slow' || type === 'fast') return `disk ${server}`;
-  if (kind === 'log') return `log ${text.replace(/0x\w+|\d+/g, '')}`;
+  if (kind === 'log') return `log ${text.replace(/ [a-z_]+=.*|0x\w+|\d+/g, '')}`;
   if (kind === 'flood') return `flood ${/from (\S+?):? /.exec(text)?.[1]}`;
   if (kind === 'session_expired') return kind;
   return session || kind === 'deletion' ? `${kind} ${session}` : 'ensemble';

@@ -150,8 +150,8 @@ export default {
   'cannot remove unused files of version 0.4.0; delete them by hand': '无法删除 0.4.0 版遗留的无用文件；请手动删除',
   "the disk is full: removed the old files in {path}, which the leader's data had replaced":
     '磁盘已满：已删除 {path} 中被 Leader 数据取代的旧文件',
-  'the ensemble has lost acknowledged writes, which this server keeps in {path}: list them with `roo log lost`, recover them with `roo restore`, and then move that directory away':
-    '集群丢失了已确认的写入，此服务器将其保存在 {path} 中：请用 `roo log lost` 列出，用 `roo restore` 恢复，然后移走该目录',
+  'the ensemble has lost acknowledged writes, which this server keeps in {path}: list them with `roo log lost --data-dir DIR`, recover them with `roo restore`, and then move that directory away':
+    '集群丢失了已确认的写入，此服务器将其保存在 {path} 中：请用 `roo log lost --data-dir DIR` 列出，用 `roo restore` 恢复，然后移走该目录',
   'cannot remove files that were put aside earlier': '无法删除先前移出的文件',
   'this data directory is a copy, and the configuration names none of the servers of its ensemble: this server keeps the data, and forgets those servers':
     '此数据目录是副本，且配置中没有其原集群的任何服务器：此服务器保留数据，并清除原成员记录',
@@ -208,7 +208,8 @@ export default {
     '节点占用的内存接近上限，届时将无法创建节点：请删除节点，或调高 memoryLimitBytes',
   "this server is the leader, but so is server {id}, and neither side sees the other's writes: `roo status` says what to do":
     '此服务器和服务器 {id} 都是 Leader，双方看不到彼此的写入：处理方法见 `roo status`',
-  '{text}: {path} is limited to {name}={limit}': '{text}：{path} 的限额为 {name}={limit}',
+  '{text}: {text2} is limited to {name}={limit}': '{text}：{text2} 的限额为 {name}={limit}',
+  'a subtree': '子树',
   'cannot accept connections: {text}; trying again': '无法接受连接：{text}；正在重试',
   "refused {count} more connections that aren't in this log": '另有 {count} 个连接被拒绝，未记入日志',
   'refused a connection: cannot begin a TLS handshake': '已拒绝连接：无法开始 TLS 握手',
@@ -325,8 +326,8 @@ export default {
     '已拒绝读取：超出 multiRead.maxResponseBytes、keeperExtensions.maxExaminedNodes',
   'refused a getEphemerals: it exceeds multiRead.maxResponseBytes':
     '已拒绝 getEphemerals：超出 multiRead.maxResponseBytes',
-  'refused to list the children of {path}: memoryLimitBytes has no room for another list of this length; `roo ls` and `roo deleteall` read it in pages':
-    '已拒绝列出 {path} 的子节点：memoryLimitBytes 的余量不足；`roo ls` 和 `roo deleteall` 会分页读取',
+  'refused to list the children of a node: memoryLimitBytes has no room for another list of this length; `roo ls` and `roo deleteall` read it in pages':
+    '已拒绝列出某个节点的子节点：memoryLimitBytes 的余量不足；`roo ls` 和 `roo deleteall` 会分页读取',
   'refused a new session: this address has left too many sessions open for memoryLimitBytes; clients should close their sessions':
     '已拒绝新会话：此地址遗留的会话超出 memoryLimitBytes 允许的数量；客户端应关闭会话',
   "refused a watch: the client's watches exceed their share of memoryLimitBytes, or a recursive one is over 100 levels deep":
@@ -351,8 +352,8 @@ export default {
     'zoo.cfg 中的投票成员与此服务器记录的不同，它们可能有更新的数据；请启动{servers}，或更正列表',
   'the first start needs all {all} voting servers; start {text} (an empty server waits for all of them, because one may have the data. On Kubernetes, create the StatefulSet with podManagementPolicy: Parallel, and its headless Service with publishNotReadyAddresses: true. Only if this ensemble has never held data, a majority can start it: create a file `initialize` in their data directories, and restart them)':
     '首次启动需要全部 {all} 个投票成员，以防其中某个持有数据；请启动 {text}（在 Kubernetes 上，创建 StatefulSet 时设置 podManagementPolicy: Parallel，并为其无头 Service 设置 publishNotReadyAddresses: true。仅当集群从未有过数据时，才可由多数成员启动：在其数据目录中创建 `initialize` 文件并重启）',
-  '{count} of {all} voting servers reachable, {text}; start {text2} or check why they are unreachable':
-    '{all} 个投票成员中有 {count} 个可以连接，{text}；请启动 {text2}，或检查为何无法连接',
+  '{count} of {all} voting servers reachable, {text}; start {text2}, or check the network':
+    '{all} 个投票成员中有 {count} 个可以连接，{text}；请启动 {text2}，或检查网络',
   'but an election needs {count} with intact data, or all {all}':
     '但选举需要 {count} 个数据完好的成员，或全部 {all} 个',
   '{count} are needed': '需要 {count} 个',

@@ -454,7 +454,7 @@ impl Node {
 /// Logs what was wrong with the files, and what was done about it.
 fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
     for path in &opened.unfinished {
-        tracing::warn!(path = %path.display(), "unfinished snapshot ignored");
+        tracing::warn!(file = %path.display(), "unfinished snapshot ignored");
     }
     for warning in &opened.replayed.warnings {
         tracing::warn!("{warning}");

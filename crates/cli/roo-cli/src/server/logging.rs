@@ -4,6 +4,9 @@
 //! the log limits itself: values are truncated and control characters removed, and each log
 //! statement may only write a certain number of lines per minute. A summary says how many lines
 //! were dropped.
+//!
+//! Warnings and errors also become events, whose text needs no login to read. So they must name a
+//! znode only in the field `path`, which becomes the event's protected `paths`.
 
 mod writer;
 
@@ -242,8 +245,7 @@ impl Inner {
             } else {
                 events::Level::Warning
             };
-            self.events
-                .add(event_log::event(Kind::Log, level, line.text()));
+            self.events.add(line.to_event(level));
         }
         self.format(level, line)
     }
@@ -290,14 +292,24 @@ impl Line {
         } else {
             format!("{time} {level:>5} ")
         };
-        text.push_str(&self.text());
+        text.push_str(&self.text(None));
         text
     }
 
-    /// The message and the fields.
-    fn text(&self) -> String {
+    fn to_event(&self, level: events::Level) -> events::Event {
+        let mut event = event_log::event(Kind::Log, level, self.text(Some("path")));
+        let field = self.fields.iter().find(|it| it.0 == "path");
+        let path = field.and_then(|it| it.1.as_str()).unwrap_or_default();
+        if !path.is_empty() {
+            event.paths.push(path.to_owned());
+        }
+        event
+    }
+
+    /// The message, and all fields but the `omitted` one.
+    fn text(&self, omitted: Option<&str>) -> String {
         let mut text = self.message.clone();
-        for (name, value) in &self.fields {
+        for (name, value) in self.fields.iter().filter(|it| Some(it.0) != omitted) {
             let separator = if text.is_empty() { "" } else { " " };
             let _ = match value {
                 Value::String(value) => write!(text, "{separator}{name}={value}"),
@@ -404,6 +416,17 @@ mod tests {
         };
         assert!(!logs_frames("debug"));
         assert!(logs_frames("debug,h2=debug"));
+    }
+
+    #[test]
+    fn the_text_of_an_event_has_no_path() {
+        let line = Line {
+            message: "slow request".into(),
+            fields: vec![("path", "/secret".into()), ("total_ms", 15.into())],
+        };
+        let event = line.to_event(events::Level::Warning);
+        assert_eq!(event.text, "slow request total_ms=15");
+        assert_eq!(event.paths, ["/secret"]);
     }
 
     #[test]

@@ -18,6 +18,10 @@ impl Settings {
         if !admin.is_enabled {
             return Ok(admin);
         }
+        if admin.is_strict && admin.api == Some(true) {
+            let text = "admin.api.enabled=true has no effect, because security.strict=true turns the API off";
+            self.warnings.push(text.into());
+        }
         // Compat: C-217 in differences.md: Apache's server would start, and admit callers without a
         // certificate.
         if admin.need_client_auth && !admin.force_https {

@@ -125,6 +125,13 @@ fn every_error_names_the_line_key_and_expected_value() {
 }
 
 #[test]
+fn enabling_the_api_of_a_strict_server_causes_a_warning() {
+    let (_, warnings) = parsed("dataDir=/d\nsecurity.strict=true\nadmin.api.enabled=true\n");
+    let expected = "admin.api.enabled=true has no effect";
+    assert!(warnings.concat().contains(expected), "{warnings:?}");
+}
+
+#[test]
 fn a_key_that_only_an_earlier_version_had_is_unknown() {
     let (_, warnings) = parsed("dataDir=/d\nchangeHistoryDiskBytes=4G\n");
     let expected = "zoo.cfg:2: unknown key changeHistoryDiskBytes";

@@ -484,12 +484,18 @@ impl<'a> ServeContext<'a> {
         if tenant.usage.warning.is_due(self.now) {
             let (name, value) = limit;
             let user = conn.client().users();
+            let (subject, path) = if tenant.client.is_some() {
+                (tenant.name.as_str(), None)
+            } else {
+                ("a subtree", Some(tenant.name.as_str()))
+            };
             tracing::warn!(
                 client = %conn.peer,
                 session = %conn.session,
                 user,
+                path,
                 "{what}: {} is limited to {name}={value}",
-                tenant.name.escape_debug()
+                subject.escape_debug()
             );
         }
     }

@@ -50,10 +50,14 @@ pub(super) fn report_read(
 /// Reports a list of children for which there is no memory.
 pub(super) fn report_list(shared: &Shared, conn: &Connection, path: &str, now: Time) {
     Counters::inc(&shared.stats.counters.large_reads);
-    let text = format!(
-        "refused to list the children of {path:.200}: memoryLimitBytes has no room for another list of this length; `roo ls` and `roo deleteall` read it in pages"
-    );
-    warn(&shared.clients.warnings.reads, conn, now, &text);
+    if shared.clients.warnings.reads.is_due(now) {
+        tracing::warn!(
+            peer = %conn.peer,
+            session = %conn.session,
+            path,
+            "refused to list the children of a node: memoryLimitBytes has no room for another list of this length; `roo ls` and `roo deleteall` read it in pages"
+        );
+    }
 }
 
 /// Reports an address that has abandoned too many sessions.

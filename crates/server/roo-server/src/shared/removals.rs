@@ -72,12 +72,17 @@ impl Removals {
     pub(crate) fn on_ephemeral_deleted(&mut self, path: &str) {
         let paths = &mut self.ending.paths;
         self.ending.nodes += 1;
+        let full_length = path.len();
         let path = shorten_path(path);
         let is_sibling = |other: &String| split(other).map(|it| it.0) == split(path).map(|it| it.0);
         if paths.len() < FIRST_PATHS
             || (paths.len() < MAX_PATHS && !paths.iter().rev().any(is_sibling))
         {
-            paths.push(path.to_owned());
+            paths.push(if path.len() < full_length {
+                format!("{}/...", path.trim_end_matches('/'))
+            } else {
+                path.to_owned()
+            });
         }
     }
 
@@ -186,6 +191,14 @@ impl Removals {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shortened_path_does_not_look_like_its_parent() {
+        let mut removals = Removals::default();
+        removals.on_ephemeral_deleted(&format!("/{}", "n".repeat(7_000)));
+        removals.on_ephemeral_deleted("/a");
+        assert_eq!(removals.ending.paths, ["/...", "/a"]);
+    }
 
     #[test]
     fn unrelated_deletions_do_not_hide_a_recursive_delete() {

@@ -29,7 +29,7 @@ pub(crate) fn read_checked(
     let read = read_snapshot(disk, file, settings)?;
     if read.digest_matches() == Some(false) {
         let path = file.path.display();
-        tracing::warn!(%path, "the snapshot's digest doesn't match its data");
+        tracing::warn!(file = %path, "the snapshot's digest doesn't match its data");
     }
     Ok(read)
 }

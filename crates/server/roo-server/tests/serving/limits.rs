@@ -104,7 +104,7 @@ fn the_children_of_a_full_tree_can_be_listed_by_one_client_at_a_time() {
     slow.send(2, op::EXISTS, &wire::read("/")).unwrap();
     wait_for(address, "roo_connection_write_queue", |n| n > 0);
     assert_eq!(list(&mut client), code::MARSHALLING_ERROR);
-    await_log("refused to list the children of /:");
+    await_log("refused to list the children of a node:");
     assert!(slow.reply_to(1).unwrap().body.len() > 11 << 20);
     slow.reply_to(2).unwrap();
     assert_eq!(list(&mut client), code::OK);

@@ -370,7 +370,7 @@ fn a_request_keeps_all_limits_that_apply_unless_it_is_the_superusers() {
     for request in &requests {
         assert_eq!(call(&mut client, op::MULTI, request), code::SYSTEM_ERROR);
     }
-    await_log("refused a large request: /strict is limited to requestsPerSecond=10");
+    await_log("refused a large request: a subtree is limited to requestsPerSecond=10");
     await_log("everybody is limited to requestsPerSecond=100");
     log_in(&mut client, "super:test");
     for request in &requests {
