@@ -420,7 +420,10 @@ fn epochs_ahead(fixture: &mut Fixture) -> Result<()> {
 fn no_quorum(fixture: &mut Fixture) -> Result<()> {
     let list = fixture.list();
     fixture.start(1, 1, &list, &[])?;
-    fixture.await_log(1, &["no leader", "1 of 3", "2 are needed; start 2, 3"])?;
+    fixture.await_log(
+        1,
+        &["no leader", "1 of 3", "2 are needed; start servers 2 and 3"],
+    )?;
     let response = fixture.server(1)?.word("srvr")?;
     ensure!(
         response.starts_with("This ZooKeeper instance is not currently serving requests\n"),
@@ -448,7 +451,10 @@ fn first_start(fixture: &mut Fixture) -> Result<()> {
         fixture.start(id, id, &list, &[])?;
     }
     for id in GOOD {
-        fixture.await_log(id, &["the first start needs all 3 voting servers; start 3"])?;
+        fixture.await_log(
+            id,
+            &["the first start needs all 3 voting servers; start server 3"],
+        )?;
     }
     fixture.start_misconfigured(3, &list, &[])?;
     fixture.await_service(1)?;

@@ -207,12 +207,16 @@ impl BackupSource {
                 Ok(history.skip_used_sequences(&mut replay.state, &mut end_ms)?)
             });
         }
+        let mut as_of = terminal::utc(replay.changed_ms());
+        if end_ms != replay.changed_ms() {
+            as_of += ", and skips the sequence numbers used up to ";
+            as_of += &terminal::utc(end_ms);
+        }
         terminal::print_warnings(&[format!(
-            "The backup has the sequence numbers up to {}, and the data up to {}. An application \
-             that used the restored nodes after that sees them go back, and may get a number twice. \
-             Restart it. A ClickHouse table can lose rows: delete its nodes, and run SYSTEM RESTORE REPLICA.",
-            terminal::utc(end_ms),
-            terminal::utc(replay.changed_ms()),
+            "This restores the data as of {as_of}. Restart the applications that have seen newer \
+             data in these nodes: they may get a sequence number twice. If \
+             ClickHouse uses these nodes, delete each table's nodes and run SYSTEM RESTORE REPLICA, \
+             or the table can lose rows."
         )]);
         Ok(replay)
     }

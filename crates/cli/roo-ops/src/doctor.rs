@@ -110,7 +110,7 @@ fn report_text(health: &EnsembleHealth) -> String {
         format_findings(&health.findings),
         server_names(checked_servers(health)),
     );
-    format!("{findings}{problems} found on {names}.\n")
+    format!("{findings}{problems} found. Checked {names}.\n")
 }
 
 #[cfg(test)]

@@ -235,10 +235,10 @@ impl EnsembleHealth {
         // An unlisted observer, as used for migrations, is still shown as an observer.
         let is_non_member =
             self.is_member(report) == Some(false) && report.role() != Some(Role::Observer);
-        if self.was_removed(report) {
-            Some("removed")
-        } else if is_joining(leader(&self.servers), report) {
+        if is_joining(leader(&self.servers), report) {
             Some("joining")
+        } else if self.was_removed(report) {
+            Some("removed")
         } else if is_non_member
             || is_non_member_address(self.ensemble.as_ref(), &self.servers, report)
         {

@@ -88,6 +88,8 @@ function sentenceOf(english) {
   return isWord ? text[0].toUpperCase() + text.slice(1) : text;
 }
 
+const adviceOf = (text) => text.split('\n').map((line, at) => (at ? h.div(visible(line)) : sentenceOf(line)));
+
 /** What `roo doctor` reports. Notes need no action, so they're collapsed. */
 export function findingList(findings) {
   const item = ({ severity, problems, why, advice }) =>
@@ -96,7 +98,7 @@ export function findingList(findings) {
       h.strong({ class: 'severity' }, SEVERITIES[severity]),
       h.div(
         problems.map((text) => h.p({ class: 'problem' }, sentenceOf(text))),
-        h.dl(h.dt(t('Why it matters')), h.dd(sentenceOf(why)), h.dt(t('What to do')), h.dd(sentenceOf(advice))),
+        h.dl(h.dt(t('Why it matters')), h.dd(sentenceOf(why)), h.dt(t('What to do')), h.dd(adviceOf(advice))),
       ),
     );
   const problems = findings.filter(isProblem);

@@ -55,7 +55,8 @@ export default {
   'Clients that accept read-only servers can still read': '允许只读模式的客户端仍然可以读取',
 
   // Findings: availability
-  'the ensemble tolerates fewer failures, or has no quorum': '集群的容错能力下降，或已失去多数派',
+  'the ensemble tolerates fewer failures': '集群的容错能力下降',
+  'the ensemble needs a majority of its voters to accept writes': '集群需要多数投票成员才能接受写入',
   "without this connection, they can't elect each other or exchange data": '没有这条连接，它们无法相互选举或交换数据',
   'until then, it elects no leader and accepts no writes': '在此之前，集群不会选出 Leader，也不接受写入',
   'follow the steps above': '按上述步骤操作',
@@ -142,8 +143,8 @@ export default {
   'the ensemble has continued without its latest writes': '集群已在缺少其最新写入的情况下继续运行',
   "it can't repair itself while the ensemble has no leader": '集群没有 Leader 时，它无法自行修复',
   'follow the advice for the servers that have no leader': '按照针对没有 Leader 的服务器的建议操作',
-  'until it has recovered, the ensemble tolerates fewer failures, or has no quorum':
-    '在它恢复之前，集群的容错能力下降，或失去多数派',
+  'until it has recovered, the ensemble tolerates fewer failures':
+    '在它恢复之前，集群的容错能力下降',
   'keep the other servers running: it repairs itself as soon as it has a leader':
     '保持其他服务器运行：一旦有了 Leader，它就会自行修复',
   '{servers} found damage {time} ago, and has repaired it: {text}':
@@ -169,11 +170,10 @@ export default {
   '{servers} had acknowledged writes that the ensemble has lost; it keeps them in {text}':
     '{servers} 曾持有集群已丢失的已确认写入；它们保存在 {text} 中',
   'clients were told that these writes had succeeded': '客户端已被告知这些写入成功',
-  'list them with `roo log lost`, recover them with `roo restore`, and then move that directory away':
-    '用 `roo log lost` 列出这些写入，用 `roo restore` 恢复，然后移走该目录',
-  "server {id} follows without a vote, and wasn't checked for lost writes":
-    '服务器 {id} 正在跟随但没有投票权，尚未检查它是否保存着丢失的写入',
-  'run `roo status -s ADDRESS` with its address': '用它的地址运行 `roo status -s ADDRESS`',
+  'list them with `roo log lost --data-dir DIR`, recover them with `roo restore`, and then move that directory away':
+    '用 `roo log lost --data-dir DIR` 列出这些写入，用 `roo restore` 恢复，然后移走该目录',
+  "server {id} wasn't checked for lost writes: run `roo status -s ADDRESS` with its address":
+    '尚未检查服务器 {id} 是否保存着丢失的写入：请用它的地址运行 `roo status -s ADDRESS`',
   '{servers} is the leader, but so is server {id}': '{servers} 是 Leader，但服务器 {id} 也是',
   "each side accepts writes that the other doesn't see": '双方各自接受写入，彼此看不到',
   'stop the servers of one side, list the current servers in their zoo.cfg or its dynamicConfigFile, and run `roo recover zoo.cfg --rejoin` on each':
@@ -190,8 +190,8 @@ export default {
   'all servers were restored or moved': '所有服务器都经过了恢复或迁移',
   '`roo recover` was run': '运行了 `roo recover`',
   'any later writes of the previous timeline were discarded': '上一条时间线在此之后的写入（如有）已被放弃',
-  'if a server returns with such writes, `roo log lost` lists them':
-    '如果有服务器带着这些写入返回，可用 `roo log lost` 列出',
+  'if a server returns with such writes, `roo log lost --data-dir DIR` lists them':
+    '如果有服务器带着这些写入返回，可用 `roo log lost --data-dir DIR` 列出',
   'Apache ZooKeeper runs on {servers}, without the checks for emptied, copied and rolled-back directories, for diverged histories, and for differing data':
     '{servers} 运行的是 Apache ZooKeeper，不会检查目录是否被清空、复制或回滚，也不会检查历史分叉和数据不一致',
   'a mistake with a data directory can lose writes without an alert': '对数据目录的误操作可能导致写入丢失，且没有告警',
@@ -234,7 +234,7 @@ export default {
   "renew it, and replace the file in {key}; a restart isn't needed": '续期并替换 {key} 中的文件；无需重启',
   'renew it, and let the client reconnect with the new one': '续期，并让客户端用新证书重新连接',
   'the server has failed to renew it: fix the error in its log': '服务器自动续期失败：请修复其日志中的错误',
-  "the ensemble's security and its recovery depend on its credentials": '集群的安全和恢复都依赖其凭据',
+  'leaked credentials can let an attacker in, and lost or expired ones can lock you out': '凭据泄露可能招致入侵，丢失或过期则可能导致无法访问',
   '{servers}: the continuous backup has been failing for {time}: {text}':
     '{servers}：持续备份已连续失败 {time}：{text}',
   'see its log or run roo doctor': '请查看其日志，或运行 roo doctor',
@@ -301,11 +301,11 @@ export default {
   "a membership change isn't complete, or the file is out of date": '成员变更尚未完成，或该文件已过时',
   '{servers} started with a server list that is now out of date': '{servers} 启动时使用的服务器列表已过时',
   'a server that loses its data needs the current list to find its ensemble': '丢失数据的服务器需要当前的列表才能找到集群',
-  'replace the list in zoo.cfg with these lines before the next restart: {text}':
-    '请在下次重启前将 zoo.cfg 中的列表替换为以下配置行：{text}',
-  'server {id} is joining, and has caught up': '服务器 {id} 正在加入，已完成同步',
+  'replace the list in zoo.cfg with these lines before the next restart:':
+    '请在下次重启前将 zoo.cfg 中的列表替换为以下配置行：',
   'server {id} is joining, and is still receiving the data': '服务器 {id} 正在加入，仍在接收数据',
-  'give it a vote with `roo member add` or `roo member replace`, or repeat an interrupted `roo join`': '用 `roo member add` 或 `roo member replace` 赋予它投票权，或重新运行被中断的 `roo join`',
+  "server {id} has caught up, but isn't a member: add it with `roo member add` or `roo member replace`, or repeat an interrupted `roo join`":
+    '服务器 {id} 已完成同步，但还不是成员：请用 `roo member add` 或 `roo member replace` 添加，或重新运行被中断的 `roo join`',
   'the servers have different versions: {text}': '各服务器的版本不同：{text}',
   "that's fine during an upgrade, but new features may not work yet": '升级期间这是正常的，但新功能可能还不可用',
   'complete the upgrade': '完成升级',

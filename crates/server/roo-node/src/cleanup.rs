@@ -155,7 +155,8 @@ pub(crate) fn log_lost_writes(disk: &dyn Disk, dir: &DataDir) {
     for name in lost_names(disk, dir) {
         tracing::error!(
             "the ensemble has lost acknowledged writes, which this server keeps in {name}: list \
-             them with `roo log lost`, recover them with `roo restore`, and then move that directory away"
+             them with `roo log lost --data-dir DIR`, recover them with `roo restore`, \
+             and then move that directory away"
         );
     }
 }

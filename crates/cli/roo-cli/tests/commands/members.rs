@@ -129,13 +129,26 @@ fn a_joining_server_is_shown_and_the_leader_can_be_removed() {
     await_value(
         "the status",
         || run(&cluster[0], "status"),
-        |it| it.out.contains("server 3 is joining, and has caught up"),
+        |it| {
+            it.out
+                .contains("server 3 has caught up, but isn't a member")
+        },
     );
     run(
         &cluster[0],
         &format!("--json member add {}", line(&cluster[2])),
     )
     .assert_all(0, &["{\"servers\":["]);
+    await_value(
+        "the event",
+        || run(&cluster[0], "events"),
+        |it| it.out.contains("the members changed: added server 3"),
+    );
+    await_value(
+        "one setting per line",
+        || run(&cluster[0], "doctor"),
+        |it| it.out.contains("\nserver.2="),
+    );
     let leader = all.remove(cluster.await_leader().unwrap());
     run(&cluster[0], &format!("member remove {}", leader + 1)).assert_code(0);
     await_members(&cluster, &all);

@@ -293,7 +293,8 @@ pub(super) fn save(host: &HostDir, target: &Path, out: &mut Output) -> Result<()
     };
     connect.run(async |client| registry::update(client, mark).await)?;
     let text = format!(
-        "{name} has the CA's key, the list of credentials and the settings. Keep it secret, and away from the hosts.\n\
+        "Saved the CA's key, the list of credentials and the settings in the directory {name}. \
+         Keep it secret, and don't store it on the ensemble's hosts.\n\
          If all hosts are lost, run: roo init --from-backup BACKUP --ca {name}"
     );
     Ok(out.result(text, &json!({ "dir": super::absolute(target) }))?)

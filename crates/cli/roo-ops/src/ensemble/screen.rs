@@ -44,6 +44,7 @@ impl Screen {
             return;
         }
         if let Some(url) = line.strip_prefix("  console    ")
+            && id == 1
             && !std::mem::replace(&mut self.has_shown_console, true)
         {
             return self.print_line("console ", url);

@@ -197,7 +197,7 @@ fn next_steps(target: &Path, members: &[(ServerId, Option<String>)], state: &Sta
     let mut text = match members {
         [] => {
             return format!(
-                "{dir} is the new dataDir of a standalone server. For an ensemble, use --ids 1,2,3.
+                "The directory {dir} is the new dataDir of a standalone server. For an ensemble, use --ids 1,2,3.
 
 Next: stop the server, rename its dataDir, and dataLogDir if there is one. Put the new directory in
 the place of dataDir, make the server's user its owner (chown -R), and start the server.
@@ -206,7 +206,7 @@ the place of dataDir, make the server's user its owner (chown -R), and start the
         }
         members => {
             let mut text = format!(
-                "{dir} has a new dataDir for each of {} servers:\n",
+                "Created a dataDir for each of the {} servers in the directory {dir}:\n",
                 members.len()
             );
             for (id, host) in members {

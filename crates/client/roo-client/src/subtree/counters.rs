@@ -30,7 +30,7 @@ const FIXED_BYTES: usize = 64;
 
 /// The warning that copies don't keep zxids and times: a transaction gives its own to all that it
 /// writes.
-const NEW_TIMES: &str = "The nodes get new zxids and times. Times to live begin again, and an application \
+const NEW_TIMES: &str = "The nodes get new zxids and times. The timers of TTL nodes restart, and an application \
                          that removes or sorts nodes by their age sees them as new.";
 
 /// The number of a node's next sequential child, which equals the number of children ever created.

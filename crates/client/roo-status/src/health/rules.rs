@@ -358,7 +358,8 @@ fn ensemble_expirations(view: &View<'_>) -> Vec<Finding> {
 }
 
 fn trust_advice(view: &View<'_>) -> Vec<Finding> {
-    let consequence = "the ensemble's security and its recovery depend on its credentials";
+    let consequence =
+        "leaked credentials can let an attacker in, and lost or expired ones can lock you out";
     let mut seen = BTreeSet::new();
     view.diagnoses()
         .flat_map(|it| &it.trust_advice)

@@ -409,6 +409,17 @@ fn a_removed_server_is_shown_as_removed_and_does_no_harm() {
         assert!(text.starts_with("Healthy: can't tolerate any failure."));
         assert!(status.problems().any(|it| it.contains("was removed")));
     }
+    // A removed server that is joining again is only shown as joining.
+    let (mut leading, mut returned) = (shorter(leader()), shorter(follower(2)));
+    let learner = Learner {
+        is_joining: true,
+        ..synced(2)
+    };
+    member(&mut leading).learners = Some(vec![synced(1), learner]);
+    member(&mut returned).was_removed = true;
+    let health = status(vec![report("2", Ok(returned)), report("3", Ok(leading))]);
+    assert!(health.problems().any(|it| it.contains("isn't a member")));
+    assert!(!health.problems().any(|it| it.contains("was removed")));
     // While a member is missing, any address could be its own.
     let status = status(vec![report("3", Ok(leader())), stopped("b:12")]);
     assert_eq!(status.shown_role(&status.servers[1]), None);

@@ -127,14 +127,14 @@ pub(crate) async fn serve(
 /// Reports callers that speak another protocol, but not port scans and broken connections.
 fn report_handshake_error(shared: &Shared, from: SocketAddr, error: &hyper::Error) {
     let causes = decode::sanitize_text(&error_chain(error));
+    tracing::debug!("a connection from {from} failed: {causes}");
     if !is_other_protocol(error) {
-        tracing::debug!("a connection from {from} failed: {causes}");
         return;
     }
     let text = format!(
-        "{from} does not speak RooKeeper's peer protocol ({causes}): a client or an Apache \
-         ZooKeeper server may be using the wrong port, or a server uses TLS (sslQuorum=true) and \
-         this one has no certificate for it"
+        "{from} does not speak RooKeeper's peer protocol: if the other servers use TLS, set \
+         sslQuorum=true and ssl.quorum.* here too; otherwise, a client or an Apache ZooKeeper \
+         server may be using the wrong port"
     );
     shared.refusal_log.report_wrong_protocol(from, text);
 }

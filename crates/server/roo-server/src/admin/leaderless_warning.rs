@@ -140,7 +140,7 @@ fn warning_text(
              create the StatefulSet with podManagementPolicy: Parallel, and its headless Service with \
              publishNotReadyAddresses: true. Only if this ensemble has never held data, a majority can \
              start it: create a file `initialize` in their data directories, and restart them)",
-            missing.join(", "),
+            roo_units::server_list(&missing),
         )
     } else if let Some(waiting) = waiting {
         format!("no leader for {seconds} s: {waiting}")
@@ -153,8 +153,8 @@ fn warning_text(
         };
         format!(
             "no leader for {seconds} s: {present} of {all} voting servers reachable, {needed}; \
-             start {} or check why they are unreachable",
-            missing.join(", ")
+             start {}, or check the network",
+            roo_units::server_list(&missing)
         )
     } else {
         format!(
@@ -189,13 +189,14 @@ mod tests {
         let one = |own| warning_text(&voters, &reached(&[1]), own, None, 3_100);
         assert_eq!(
             one(OwnData::Intact),
-            "no leader for 3 s: 1 of 3 voting servers reachable, 2 are needed; start 2, 3 or \
-             check why they are unreachable"
+            "no leader for 3 s: 1 of 3 voting servers reachable, 2 are needed; start servers 2 and 3, or \
+             check the network"
         );
         assert!(one(OwnData::New).contains("podManagementPolicy: Parallel"));
         let two = |own| warning_text(&voters, &reached(&[1, 3]), own, None, 3_100);
         assert!(two(OwnData::Intact).contains("although 2 of 3"));
-        let first = "no leader for 3 s: the first start needs all 3 voting servers; start 2 (";
+        let first =
+            "no leader for 3 s: the first start needs all 3 voting servers; start server 2 (";
         assert!(
             two(OwnData::New).starts_with(first),
             "{}",

@@ -34,6 +34,11 @@ impl RoleEvents {
         self.first_close.set(self.first_close.get().or(Some(why)));
     }
 
+    /// Whether this server, whose role is now `role`, has led or followed since it started.
+    pub(super) fn has_served(&self, role: Role) -> bool {
+        self.cause.is_some() || matches!(role, Role::Leading { .. } | Role::Learning { .. })
+    }
+
     /// Records that the replica's role is no longer `before`.
     pub(super) fn record(&mut self, before: Role, replica: &Replica, now: Time, events: &EventLog) {
         if let Some((cause, is_planned)) = cause_of_loss(before, self.first_close.take(), replica) {
@@ -125,9 +130,14 @@ fn cause_of_loss(
 }
 
 /// Records the difference between two configurations, if their members differ.
-pub(super) fn record_member_change(old: &Ensemble, new: &Ensemble, events: &EventLog) {
-    // Version 0 only comes from this server's zoo.cfg, whose list may never have been in effect.
-    if old.version == 0 {
+pub(super) fn record_member_change(
+    old: &Ensemble,
+    new: &Ensemble,
+    has_served: bool,
+    events: &EventLog,
+) {
+    // Version 0 comes from a zoo.cfg, whose list is only known to be in effect once this server has served.
+    if old.version == 0 && (new.version == 0 || !has_served) {
         return;
     }
     let removed = old

@@ -519,7 +519,13 @@ impl ReplicaLoop {
             }
             let me = self.shared.config.lock().ensemble.as_ref().map(|it| it.me);
             let old = Arc::clone(&self.shared.ensemble.active.lock());
-            super::ensemble_events::record_member_change(&old, ensemble, &self.shared.events);
+            let has_served = self.metrics.role_events.has_served(self.replica.role());
+            super::ensemble_events::record_member_change(
+                &old,
+                ensemble,
+                has_served,
+                &self.shared.events,
+            );
             self.shared.ensemble.activate(ensemble, me);
         }
     }

@@ -14,8 +14,15 @@ use crate::probe::{
 };
 use crate::status::{Learner, Peer, Role};
 
-const LESS_REDUNDANCY: &str = "the ensemble tolerates fewer failures, or has no quorum";
 const NO_CONNECTION: &str = "without this connection, they can't elect each other or exchange data";
+
+/// Why it matters that a server is out of service.
+fn outage_consequence(view: &View<'_>) -> &'static str {
+    match view.leader {
+        Some(_) => "the ensemble tolerates fewer failures",
+        None => "the ensemble needs a majority of its voters to accept writes",
+    }
+}
 
 pub(super) fn waiting_for_voters(view: &View<'_>) -> Vec<Finding> {
     Vec::from_iter(election_blocker(view.statuses()).map(|waiting| {
@@ -60,7 +67,7 @@ pub(super) fn unreachable(view: &View<'_>) -> Vec<Finding> {
                 advice,
             )
         } else {
-            error(problem, LESS_REDUNDANCY, advice)
+            error(problem, outage_consequence(view), advice)
         };
         let server = Some(report.name.clone());
         Some(Finding { server, ..finding })
@@ -93,6 +100,7 @@ pub(super) fn disk_full(
         name,
         report,
         status,
+        view,
         ..
     }: &Server<'_>,
 ) -> Option<Finding> {
@@ -106,7 +114,7 @@ pub(super) fn disk_full(
     status.is_disk_full.then(|| {
         error(
             format!("server {name} can't join the ensemble: the disk is full"),
-            LESS_REDUNDANCY,
+            outage_consequence(view),
             "free up disk space; the server then rejoins automatically",
         )
     })
@@ -182,9 +190,12 @@ pub(super) fn joining(view: &View<'_>) -> Vec<Finding> {
         let consequence = "it doesn't count towards a quorum";
         if learner.is_synced {
             note(
-                format!("server {id} is joining, and has caught up"),
+                format!(
+                    "server {id} has caught up, but isn't a member: add it with `roo member add` or \
+                     `roo member replace`, or repeat an interrupted `roo join`"
+                ),
                 consequence,
-                "give it a vote with `roo member add` or `roo member replace`, or repeat an interrupted `roo join`",
+                "follow the steps above",
             )
         } else {
             note(
@@ -210,10 +221,13 @@ pub(super) fn not_member(
         name, report, view, ..
     }: &Server<'_>,
 ) -> Option<Finding> {
+    if is_joining(view.leader, report) {
+        return None;
+    }
     if was_removed(view.ensemble, report) {
         return Some(removed_note(name));
     }
-    (!is_member(view.ensemble, report)? && !is_joining(view.leader, report)).then(|| {
+    (!is_member(view.ensemble, report)?).then(|| {
         note(
             format!(
                 "server {name} is not a member of the ensemble: it only observes, was removed, or \

@@ -199,15 +199,15 @@ pub(super) fn outdated_lists(view: &View<'_>) -> Vec<Finding> {
         return Vec::new();
     };
     let names = server_names(names);
-    let mut lines = ensemble.dynamic_file_text().replace('\n', " ");
+    let mut lines = ensemble.dynamic_file_text();
     // A list of one would otherwise make the server standalone, and it couldn't add members.
     if ensemble.voters().count() == 1 {
-        lines += " standaloneEnabled=false";
+        lines += "\nstandaloneEnabled=false";
     }
     vec![warning(
         format!("{names} started with a server list that is now out of date"),
         "a server that loses its data needs the current list to find its ensemble",
-        format!("replace the list in zoo.cfg with these lines before the next restart: {lines}"),
+        format!("replace the list in zoo.cfg with these lines before the next restart:\n{lines}"),
     )]
 }
 

@@ -45,7 +45,7 @@ pub(super) fn recovering(server: &Server<'_>) -> Option<Finding> {
         ),
         None => error(
             problem,
-            "until it has recovered, the ensemble tolerates fewer failures, or has no quorum",
+            "until it has recovered, the ensemble tolerates fewer failures",
             "keep the other servers running: it repairs itself as soon as it has a leader",
         ),
     })
@@ -128,7 +128,7 @@ pub(super) fn lost_commits(Server { name, status, .. }: &Server<'_>) -> Option<F
              {dirs}"
         ),
         "clients were told that these writes had succeeded",
-        "list them with `roo log lost`, recover them with `roo restore`, and then move that directory away",
+        "list them with `roo log lost --data-dir DIR`, recover them with `roo restore`, and then move that directory away",
     ))
 }
 

@@ -56,7 +56,7 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
         Some(note(
             format!("epoch {epoch} began a new timeline after zxid {after}, because {cause}"),
             "any later writes of the previous timeline were discarded",
-            "if a server returns with such writes, `roo log lost` lists them",
+            "if a server returns with such writes, `roo log lost --data-dir DIR` lists them",
         ))
     }))
 }
@@ -72,9 +72,11 @@ pub(super) fn unchecked_servers(server: &Server<'_>) -> Option<Finding> {
         .find(|it| is_forced && it.is_joining && !is_checked(it.id))?
         .id;
     Some(warning(
-        format!("server {id} follows without a vote, and wasn't checked for lost writes"),
+        format!(
+            "server {id} wasn't checked for lost writes: run `roo status -s ADDRESS` with its address"
+        ),
         "acknowledged writes may have been lost",
-        "run `roo status -s ADDRESS` with its address",
+        "follow the steps above",
     ))
 }
 
