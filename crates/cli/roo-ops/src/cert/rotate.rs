@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
@@ -26,6 +26,10 @@ use crate::registry;
 
 const CA_DAYS: u32 = 30 * 365;
 
+/// A new CA is valid from 2020-01-01, and so are the hosts' certificates. If the start came from this
+/// host's clock, and that clock was ahead, nobody could connect to any server.
+const CA_START: Duration = Duration::from_hours(18_262 * 24);
+
 #[derive(Debug, Subcommand)]
 pub(super) enum Step {
     /// Create the new CA. Both are trusted, and new certificates come from the new one.
@@ -45,9 +49,13 @@ pub(super) enum Step {
 /// A CA for an ensemble: a new one, or the operator's in `dir`, which must be able to issue its certificates.
 pub(crate) fn ensemble_authority(dir: Option<&Path>, host: &str) -> Result<Authority> {
     let Some(dir) = dir else {
+        let validity = Validity {
+            from: UNIX_EPOCH + CA_START,
+            ..Validity::days(now(), CA_DAYS)
+        };
         return Ok(Authority::create(
             &format!("RooKeeper {}", random_text()?),
-            Validity::days(now(), CA_DAYS),
+            validity,
         )?);
     };
     let authority = read_authority(dir)?;
