@@ -54,7 +54,7 @@ pub struct Survey {
     pub servers: BTreeMap<ServerId, Summary>,
     /// The running servers with Apache ZooKeeper. They vote, but can't take an order.
     pub apache: BTreeSet<ServerId>,
-    /// The other servers to which any of `servers` is connected.
+    /// The other servers that any of `servers` knows to be running.
     pub silent: BTreeSet<ServerId>,
 }
 

@@ -321,7 +321,7 @@ impl Registry {
             Some(known) if known.id == host.id && known.revoked_in.is_none() => {}
             Some(_) => {
                 return Err(
-                    "this host's key is revoked; delete its directory, and join again".into(),
+                    "this host's key is revoked; move its directory aside, and join again".into(),
                 );
             }
             None => {

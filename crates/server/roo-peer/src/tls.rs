@@ -325,7 +325,7 @@ pub(crate) fn key_refusal_text(to: ServerId, endpoint: &str, used_tls: bool) -> 
     }
     format!(
         "server {} at {endpoint} refuses this server, which was removed from the ensemble or isn't known \
-         there. To join again, stop it, delete its directory, and run `roo join` with a new token",
+         there. To join again, stop it, move its directory aside, and run `roo join` with a new token",
         to.0
     )
 }

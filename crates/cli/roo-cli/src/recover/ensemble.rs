@@ -214,8 +214,9 @@ fn refusal_failure(refusal: Refusal) -> Failure {
              there"
         ),
         Refusal::Silent(ServerId(id)) => format!(
-            "server {id} seems to be running, but doesn't answer this server. Try again, run the \
-             command on another server, or stop server {id}"
+            "server {id} seems to be running, but doesn't answer this server, so a recovery could \
+             create a second leader. Check it with `roo status` on its machine. If it has no leader, \
+             run this command there, or stop server {id}"
         ),
         Refusal::UnknownCoordinator(ServerId(id)) => format!(
             "server {id} doesn't know this server's address. Restart it with a zoo.cfg that lists \

@@ -22,7 +22,7 @@ use roo_replica::event::Event;
 use roo_store::disk::OsDisk;
 use roo_store::mailbox::Mailbox;
 use roo_zab::PeerKind;
-use roo_zab::forced_recovery::Order;
+use roo_zab::forced_recovery::{Order, Summary};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot::Receiver;
 
@@ -118,8 +118,7 @@ fn collect_answers(shared: &Shared) -> Option<Answers> {
     }
     // This server may have found a leader while it waited.
     servers.insert(me, own_answer(shared)?);
-    let mut peers = shared.ensemble.peers.lock();
-    peers.expire_refusals(shared.clock.now());
+    let peers = shared.ensemble.peers.lock();
     let refusals = peers
         .iter()
         .filter_map(|(id, it)| Some((id?.0, it.refusal.as_ref()?.text.clone())))
@@ -131,26 +130,33 @@ fn collect_answers(shared: &Shared) -> Option<Answers> {
     })
 }
 
+/// The value of [`Answer::running`]. A server that refuses this one is running, too, and may lead.
+fn running_peers(shared: &Shared, summary: &Summary) -> BTreeMap<i64, bool> {
+    let kinds = shared.ensemble.kinds.lock().clone();
+    let mut peers = shared.ensemble.peers.lock();
+    peers.expire_refusals(shared.clock.now());
+    let running = peers.iter().filter_map(|(id, peer)| {
+        let id = id.filter(|id| summary.contacts.contains_key(id))?;
+        match peer.reachable {
+            Some((true, _)) => Some((id.0, kinds.get(&id) != Some(&PeerKind::Apache))),
+            _ => peer.runs_but_refuses().then_some((id.0, true)),
+        }
+    });
+    running.collect()
+}
+
 fn own_answer(shared: &Shared) -> Option<Answer> {
     let keeps_log = node_config(&shared.config.lock()).keeps_log();
     let (summary, role) = inbox::query(&shared.inbox, REPLICA_TIMEOUT, move |replica| {
         Some((replica.zab()?.summary(keeps_log), replica.role()))
     })??;
-    let mut connected = BTreeMap::new();
-    let kinds = shared.ensemble.kinds.lock().clone();
-    for (id, peer) in shared.ensemble.peers.lock().iter() {
-        if let (Some(id), Some((true, _))) = (id, peer.reachable)
-            && summary.contacts.contains_key(&id)
-        {
-            connected.insert(id.0, kinds.get(&id) != Some(&PeerKind::Apache));
-        }
-    }
+    let running = running_peers(shared, &summary);
     let finding = shared.health.lock().findings.last().cloned();
     let is_damaged = summary.recovering.is_some_and(|it| it.cause.is_fault());
     Some(Answer {
         is_serving: matches!(role, Role::Leading { .. } | Role::Learning { .. }),
         damage: finding.filter(|_| is_damaged).map(|it| it.what),
-        connected,
+        running,
         summary: EncodedSummary::new(&summary),
     })
 }

@@ -1,6 +1,6 @@
 //! Tracks for each peer whether it's reachable, and the latest reason why a connection to or from
-//! it was refused. The protocol doesn't depend on this: it's shown to operators, and tells a
-//! stopping leader whether waiting for a successor is worthwhile.
+//! it was refused. The protocol doesn't depend on this: it's shown to operators, tells a stopping
+//! leader whether waiting for a successor is worthwhile, and tells `roo recover` who is running.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,18 @@ pub struct PeerInfo {
     pub refusal: Option<Refusal>,
     /// The peer's client ports, from its latest handshake. They are kept while the peer is down.
     pub client_ports: Option<ClientPortNumbers>,
+}
+
+impl PeerInfo {
+    /// Whether the peer is running, but one side refuses the other. It's false if the refusal shows
+    /// that something else has taken over the peer's address.
+    #[must_use]
+    pub fn runs_but_refuses(&self) -> bool {
+        use RefusalReason::{NotAPeer, OtherEnsemble, SameId, WrongId};
+        let is_peer =
+            |it: &Refusal| !matches!(it.reason, WrongId | SameId | OtherEnsemble | NotAPeer);
+        self.refusal.as_ref().is_some_and(is_peer)
+    }
 }
 
 #[derive(Debug, Default)]

@@ -133,6 +133,20 @@ fn a_revoked_operator_stays_out_after_a_restore_and_so_do_her_tokens() {
 }
 
 #[test]
+fn a_host_that_a_recovery_has_given_up_cannot_become_a_second_leader() {
+    let [a, b, c] = [(); 3].map(|()| Host::new());
+    drop(three_servers([&a, &b, &c]));
+    let _first = a.start("server");
+    a.await_output("recover", "Voters:  server 1 from now on");
+    a.run("recover --accept-data-loss").assert_code(0);
+    let second = b.start("server");
+    second.await_log("refuses this server, which was removed");
+    b.await_output("recover", "refuses this server");
+    b.run("recover --accept-data-loss")
+        .refused(1, "could create a second leader");
+}
+
+#[test]
 fn nothing_on_a_removed_host_gives_access() {
     let [a, b, c] = [(); 3].map(|()| Host::new());
     let (first, join) = a.init();
@@ -210,6 +224,9 @@ fn the_ca_is_replaced_although_servers_are_killed_between_the_steps() {
     drop(third);
     a.await_output("status", "2 of 3");
     a.run("cert rotate finish").assert_out("Only CA 2");
+    // No host's clock decides from when the servers' certificates are valid.
+    a.run("cert show ensemble/ca.pem")
+        .assert_out("valid    2020-01-01");
 
     let _third = c.start("server");
     a.await_output("status", "3 of 3");

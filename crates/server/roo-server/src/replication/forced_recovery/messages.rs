@@ -46,8 +46,9 @@ pub struct Answer {
     pub is_serving: bool,
     /// The damage from which it's recovering.
     pub damage: Option<String>,
-    /// The servers to which it's connected, each with whether it runs RooKeeper.
-    pub(super) connected: BTreeMap<i64, bool>,
+    /// The servers that it knows to be running, each with whether a recovery needs its answer. Only
+    /// connected servers with Apache ZooKeeper take part without one.
+    pub(super) running: BTreeMap<i64, bool>,
     pub(super) summary: EncodedSummary,
 }
 
@@ -67,10 +68,10 @@ impl Answers {
         let servers: BTreeMap<_, _> = answers
             .filter_map(|(id, it)| Some((ServerId(*id), it.summary.decode()?)))
             .collect();
-        let connected = self.servers.values().flat_map(|it| &it.connected);
+        let running = self.servers.values().flat_map(|it| &it.running);
         let (mut apache, mut silent) = (BTreeSet::new(), BTreeSet::new());
-        for (id, is_rookeeper) in connected.chain(self.servers.keys().map(|id| (id, &true))) {
-            let others = if *is_rookeeper {
+        for (id, must_answer) in running.chain(self.servers.keys().map(|id| (id, &true))) {
+            let others = if *must_answer {
                 &mut silent
             } else {
                 &mut apache
