@@ -163,7 +163,7 @@ fn a_recovery_can_only_be_forced_from_the_address_of_a_member() {
             serde_json::from_slice(&response.unwrap()).unwrap()
         };
         let mut summary = ask("recover: summary");
-        summary["connected"] = json!({});
+        summary["running"] = json!({});
         let order = json!({ "coordinator": 1, "servers": { "1": summary }, "refusals": {} });
         peer.0.set(order.to_string()).unwrap();
         ask("recover: announce")
