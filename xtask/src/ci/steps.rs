@@ -299,10 +299,10 @@ pub(super) static STEPS: &[Step] = &[
     for_release("system solr", APACHE, |_| system("Solr")),
     for_release("system flink", APACHE, |_| system("Flink")),
     for_release("system pulsar", HOSTS, |_| system("Pulsar")),
-    for_release("faults 1", &[&IPROUTE], |_| faults("1")),
-    for_release("faults 2", &[&IPROUTE], |_| faults("2")),
-    for_release("faults 3", &[&IPROUTE], |_| faults("3")),
-    for_release("faults 4", &[&IPROUTE], |_| faults("4")),
+    for_release("faults 1", &[&IPROUTE], |_| faults("1")).group(Group::Parallel),
+    for_release("faults 2", &[&IPROUTE], |_| faults("2")).group(Group::Parallel),
+    for_release("faults 3", &[&IPROUTE], |_| faults("3")).group(Group::Parallel),
+    for_release("faults 4", &[&IPROUTE], |_| faults("4")).group(Group::Parallel),
     for_release("figures single", APACHE, |_| {
         figures(
             "--rounds 2 --rows get-50x10,set-50x10,read90-50x10,create-50x10,create-8x1,\
@@ -343,7 +343,8 @@ pub(super) static STEPS: &[Step] = &[
     // It looks for memory that keeps growing, so it can't run in pieces.
     for_release("soak", &[], |_| {
         interop("chaos", &["--soak", "--minutes", "120", "--seed", "1"])
-    }),
+    })
+    .group(Group::Parallel),
 ];
 
 fn lints(tier: Tier) -> Result<()> {
