@@ -207,7 +207,9 @@ const GROUPS: &[RowGroup] = &[
     group(&["fanout"], BOTH, many_sessions::fanout),
     group(&["storm"], BOTH, storm::single),
     group(&["ensemble-storm"], BOTH, storm::ensemble),
-    group(&["ensemble-storm-restart"], BOTH, storm::restart),
+    // With Apache ZooKeeper on two cores, a third of the watchers never see the last change, so there is
+    // nothing to measure.
+    group(&["ensemble-storm-restart"], ROO, storm::restart),
     group(streams::ENSEMBLE_ROWS, BOTH, streams::ensemble),
     group(streams::CLOUD_ROWS, BOTH, streams::cloud),
     group(
