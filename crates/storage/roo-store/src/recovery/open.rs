@@ -66,7 +66,7 @@ pub fn open(
         let mut old = ReplacedFiles::new(disk.as_ref(), dir, Reason::Replaced, &settings.date)?;
         move_logs(disk.as_ref(), dir, |_| true, &mut old)?;
     }
-    let mut start = Startup::new(disk, dir, settings, plan);
+    let mut start = Startup::new(disk, dir, settings, plan)?;
     let expected = start.expected_logs();
     let mut scan = scan(disk, dir, settings, expected, loader)?;
     start.assess(&scan, loader.finish())?;
@@ -83,6 +83,10 @@ struct Startup<'a> {
     /// The durable mark before this start adjusts it to the history; zero if it's unknown or
     /// outdated.
     stored_mark: Zxid,
+    /// What [`read_epoch_files`] has found; zero unless the server was and is a member. Both the
+    /// durable mark and the epochs depend on it, so the files are read only once: an epoch that
+    /// cancels the mark must also count when the server decides whether to trust its log.
+    file_epochs: Epochs,
     plan: StartPlan,
 }
 
@@ -92,17 +96,16 @@ impl<'a> Startup<'a> {
         dir: &'a DataDir,
         settings: &'a Settings,
         mut plan: StartPlan,
-    ) -> Self {
+    ) -> Result<Self, StoreError> {
         let mut state = plan.state.take().unwrap_or_default();
-        // A program that has adopted a later epoch here may have truncated the log. The old durable mark
-        // would then report a loss that didn't happen.
-        let adopted = epoch_file::read(disk.as_ref(), &dir.snapshots, EpochFile::Current);
-        let adopted = adopted.ok().flatten().filter(|_| settings.member.is_some());
-        if state
-            .member
-            .is_some_and(|(_, epochs)| adopted > Some(epochs.current))
-        {
-            state.durable_mark = Zxid::ZERO;
+        let mut file_epochs = Epochs::default();
+        if let (Some((_, stored)), Some(_)) = (state.member, settings.member) {
+            file_epochs = read_epoch_files(disk.as_ref(), dir, stored, &mut plan.repaired)?;
+            // A program that has adopted a later epoch here may have truncated the log. The old
+            // durable mark would then report a loss that didn't happen.
+            if file_epochs.current > stored.current {
+                state.durable_mark = Zxid::ZERO;
+            }
         }
         if plan.origin.is_copy() {
             // If the whole ensemble was restored, the other servers' copies may be older than this
@@ -110,14 +113,15 @@ impl<'a> Startup<'a> {
             state.witnessed.clear();
         }
         state.is_closed = false;
-        Self {
+        Ok(Self {
             disk,
             dir,
             settings,
             stored_mark: state.durable_mark,
+            file_epochs,
             state,
             plan,
-        }
+        })
     }
 
     fn add_recovery_reason(&mut self, cause: Cause, path: PathBuf, what: &str) {
@@ -381,28 +385,9 @@ impl<'a> Startup<'a> {
                 inferred => inferred,
             };
         };
-        let mut read = |file| match epoch_file::read(disk, dir, file) {
-            Err(error) if error.is_damage() || matches!(error, StoreError::Layout { .. }) => {
-                self.plan.repaired.push(error.problem());
-                Ok(0)
-            }
-            // Epoch files have no checksum. With a damaged, huge epoch, leaders would reject this
-            // server.
-            Ok(Some(epoch)) if epoch.saturating_sub(stored.accepted) > MAX_FOREIGN_EPOCHS => {
-                let path = dir.join(file.name());
-                self.plan.repaired.push(format!(
-                    "{}: the epoch {epoch} is implausible",
-                    path.display()
-                ));
-                Ok(0)
-            }
-            read => read.map(Option::unwrap_or_default),
-        };
         // Use the highest value, or the server could break a promise to a prospective leader.
-        let accepted = read(EpochFile::Accepted)?
-            .max(stored.accepted)
-            .max(last.epoch());
-        let current = read(EpochFile::Current)?;
+        let Epochs { accepted, current } = self.file_epochs;
+        let accepted = accepted.max(stored.accepted).max(last.epoch());
         // Higher epochs than in `roo.state` mean that the file is outdated, so its marks can't
         // prove that the log is complete. The exception is a rollback to Apache ZooKeeper: this
         // server stopped cleanly, and records of a later epoch follow. Such a directory is trusted
@@ -522,6 +507,37 @@ impl<'a> Startup<'a> {
         }
         Ok(())
     }
+}
+
+/// Reads `acceptedEpoch` and `currentEpoch` of a member whose `roo.state` has the epochs `stored`.
+/// A missing or damaged file counts as zero, and the damage is added to `repaired`.
+fn read_epoch_files(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    stored: Epochs,
+    repaired: &mut Vec<String>,
+) -> Result<Epochs, StoreError> {
+    let mut read = |file| match epoch_file::read(disk, &dir.snapshots, file) {
+        Err(error) if error.is_damage() || matches!(error, StoreError::Layout { .. }) => {
+            repaired.push(error.problem());
+            Ok(0)
+        }
+        // Epoch files have no checksum. With a damaged, huge epoch, leaders would reject this
+        // server.
+        Ok(Some(epoch)) if epoch.saturating_sub(stored.accepted) > MAX_FOREIGN_EPOCHS => {
+            let path = dir.snapshots.join(file.name());
+            repaired.push(format!(
+                "{}: the epoch {epoch} is implausible",
+                path.display()
+            ));
+            Ok(0)
+        }
+        read => read.map(Option::unwrap_or_default),
+    };
+    Ok(Epochs {
+        accepted: read(EpochFile::Accepted)?,
+        current: read(EpochFile::Current)?,
+    })
 }
 
 /// Writes `roo.state`, `roo.meta`, the epoch files and `roo.pair`. An ordinary restart waits for

@@ -248,6 +248,21 @@ fn an_implausible_epoch_in_apaches_file_is_replaced() {
 }
 
 #[test]
+fn no_content_of_an_epoch_file_hides_a_lost_log() {
+    for name in ["acceptedEpoch", "currentEpoch"] {
+        for content in ["", "x", "0", "2", "3", "524290", "524291", "2147483647"] {
+            let disk = disk_of(MEMBER);
+            remove(&disk, "log.200000006");
+            small_file::replace(&disk, &path(name), content.as_bytes()).unwrap();
+            for _ in 0..2 {
+                let cause = Server::on(&disk, MEMBER).cause();
+                assert!(cause.is_some(), "trusted with {content:?} in {name}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_log_that_another_program_has_truncated_is_no_damage() {
     let disk = disk_of(MEMBER);
     let newest = list_logs(&disk, &path("")).unwrap().pop().unwrap();
