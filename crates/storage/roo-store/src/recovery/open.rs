@@ -102,8 +102,10 @@ impl<'a> Startup<'a> {
         if let (Some((_, stored)), Some(_)) = (state.member, settings.member) {
             file_epochs = read_epoch_files(disk.as_ref(), dir, stored, &mut plan.repaired)?;
             // A program that has adopted a later epoch here may have truncated the log. The old
-            // durable mark would then report a loss that didn't happen.
-            if file_epochs.current > stored.current {
+            // durable mark would then report a loss that didn't happen. A server accepts an epoch
+            // before it adopts it, so a higher `currentEpoch` is damage, and the mark still holds.
+            let accepted = file_epochs.accepted.max(stored.accepted);
+            if file_epochs.current > stored.current && file_epochs.current <= accepted {
                 state.durable_mark = Zxid::ZERO;
             }
         }

@@ -255,8 +255,12 @@ fn no_content_of_an_epoch_file_hides_a_lost_log() {
             remove(&disk, "log.200000006");
             small_file::replace(&disk, &path(name), content.as_bytes()).unwrap();
             for _ in 0..2 {
-                let cause = Server::on(&disk, MEMBER).cause();
-                assert!(cause.is_some(), "trusted with {content:?} in {name}");
+                let recovering = Server::on(&disk, MEMBER).opened.recovering;
+                assert_eq!(
+                    recovering.map(|it| (it.cause, it.highest_known_position.zxid)),
+                    Some((Cause::Damage, LAST)),
+                    "with {content:?} in {name}"
+                );
             }
         }
     }
