@@ -101,9 +101,9 @@ impl<'a> Startup<'a> {
         let mut file_epochs = Epochs::default();
         if let (Some((_, stored)), Some(_)) = (state.member, settings.member) {
             file_epochs = read_epoch_files(disk.as_ref(), dir, stored, &mut plan.repaired)?;
-            // A program that has adopted a later epoch here may have truncated the log. The old
-            // durable mark would then report a loss that didn't happen. A server accepts an epoch
-            // before it adopts it, so a higher `currentEpoch` is damage, and the mark still holds.
+            // A program that has adopted a later epoch here may have truncated the log, so the old
+            // durable mark would report a false loss. But a server accepts an epoch before adopting
+            // it: a `currentEpoch` above the accepted epoch is damage, and the mark still holds.
             let accepted = file_epochs.accepted.max(stored.accepted);
             if file_epochs.current > stored.current && file_epochs.current <= accepted {
                 state.durable_mark = Zxid::ZERO;
