@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use crate::certificate::{is_authority, parse};
+use crate::certificate::{is_authority, is_version_1_root, parse};
 use crate::describe::Description;
 use crate::error::{TlsError, Warning};
 use crate::files::Files;
@@ -98,7 +98,8 @@ fn unsupported_property(certificate: &CertificateDer<'_>) -> Option<String> {
         return Some("an RSA-PSS signature with an unsupported hash or salt length".into());
     }
     let parsed = parse(certificate).ok()?;
-    if !is_authority(&parsed) && pss::is_usable(parsed.public_key()) {
+    if !is_authority(&parsed) && !is_version_1_root(&parsed) && pss::is_usable(parsed.public_key())
+    {
         return None;
     }
     key_problem(

@@ -17,7 +17,7 @@ use crate::der::take;
 use crate::normalize::{Position, is_dropped};
 use crate::pss;
 use crate::settings::Side;
-use crate::trust::{Algorithms, Trust, VERSION_1_REMEDY};
+use crate::trust::{Algorithms, Trust};
 
 pub(crate) const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 pub(crate) const KEY_REMEDY: &str =
@@ -160,8 +160,8 @@ impl RefusedChain<'_> {
         }
     }
 
-    /// A more specific error if an issuer is available but unusable: it has X.509 version 1 or an
-    /// unsupported key.
+    /// A more specific error if an issuer is available but unusable: it has X.509 version 1 and
+    /// isn't a root, or it has an unsupported key.
     fn unusable_issuer_error(&self) -> Option<CertificateError> {
         let is_issuer_in_chain = |issuer: &X509Certificate<'_>| {
             let mut chain = once(self.leaf).chain(self.issuers);
@@ -175,11 +175,17 @@ impl RefusedChain<'_> {
             chain.any(|it| it.issuer().as_raw() == subject.as_ref())
         });
         let trusted: Vec<_> = trusted.filter_map(|(it, _)| parse(it).ok()).collect();
-        if trusted.iter().any(|it| it.version() == X509Version::V1) {
-            return Some(custom_error(format!(
-                "its issuer is in the trust store, but has a certificate of X.509 version 1, \
-                 which doesn't count as a CA. {VERSION_1_REMEDY}"
-            )));
+        let is_version_1_leaf = |issuer: &X509Certificate<'_>| {
+            let mut roots = self.trust.authorities.roots.iter();
+            issuer.version() == X509Version::V1
+                && !roots.any(|root| issuer.subject().as_raw().ends_with(&root.subject))
+        };
+        if trusted.iter().any(is_version_1_leaf) {
+            return Some(custom_error(
+                "its issuer is in the trust store, but has a certificate of X.509 version 1 \
+                 without a supported signature by its own key, which doesn't count as a CA. If it \
+                 is one, have it signed again with basicConstraints=CA:TRUE",
+            ));
         }
         let mut presented = self.issuers.iter().filter(|it| is_issuer_in_chain(it));
         let problem = |issuer: &X509Certificate<'_>| key_problem(issuer, self.algorithms);

@@ -4,9 +4,8 @@
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use rustls::{DistinguishedName, RootCertStore};
 use webpki::{CertRevocationList, OwnedCertRevocationList};
-use x509_parser::x509::X509Version;
 
-use crate::certificate::{is_authority, parse};
+use crate::certificate::{is_authority, is_version_1_root, parse};
 use crate::der;
 use crate::error::{TlsError, Warning};
 use crate::files::{CRL_FILES, Files, StoreFile};
@@ -16,10 +15,6 @@ use crate::store;
 
 /// The algorithms that signatures may use.
 pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
-
-/// Advice for a CA whose certificate has X.509 version 1, and therefore isn't accepted as a CA.
-pub(crate) const VERSION_1_REMEDY: &str = "If it is one, sign it again with the same key and \
-    basicConstraints=CA:TRUE; the certificates that it has issued stay valid";
 
 /// The contents of a trust store.
 #[derive(Debug)]
@@ -89,22 +84,21 @@ impl Trust {
                 }
             };
             subjects.push(parsed.subject().as_raw().to_vec().into());
-            if is_authority(&parsed) && authorities.add(certificate.clone()).is_err() {
-                let subject = parsed.subject();
-                let text = format!("{path} contains a CA that's ignored: {subject}");
-                warnings.push(Warning::new(key, text));
-            }
-            if is_authority(&parsed) {
+            let (subject, is_version_1_root) = (parsed.subject(), is_version_1_root(&parsed));
+            if is_version_1_root || is_authority(&parsed) {
                 items.push(LoadedItem::new(ItemKind::Authority, &parsed, file));
-            }
-            let is_self_issued = parsed.subject().as_raw() == parsed.issuer().as_raw();
-            if parsed.version() == X509Version::V1 && is_self_issued {
-                let text = format!(
-                    "{path} contains a certificate of X.509 version 1, {}, which is trusted \
-                     itself but not as a CA. {VERSION_1_REMEDY}",
-                    parsed.subject()
-                );
-                warnings.push(Warning::new(key, text));
+                if authorities.add(certificate.clone()).is_err() {
+                    let text = format!("{path} contains a CA that's ignored: {subject}");
+                    warnings.push(Warning::new(key, text));
+                } else if is_version_1_root {
+                    let text = format!(
+                        "{path} contains a self-signed certificate of X.509 version 1, {subject}, \
+                         which counts as a CA: its owner can issue certificates in any name. Sign \
+                         it again with the same key, and with basicConstraints=CA:TRUE if it is a \
+                         CA, or CA:FALSE if it isn't"
+                    );
+                    warnings.push(Warning::new(key, text));
+                }
             }
             pinned.push(certificate);
         }

@@ -8,9 +8,8 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::renewal::has_signed;
 use super::{Authority, IssuedCertificate, PkiError, Request, distinguished_name, new_key};
-use crate::certificate::parse;
+use crate::certificate::{has_signed, parse};
 use crate::describe::{Description, fingerprint};
 use crate::identity::MAX_CHAIN;
 

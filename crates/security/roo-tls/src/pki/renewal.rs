@@ -3,13 +3,11 @@
 
 use pem::Pem;
 use rcgen::{DistinguishedName, DnType, KeyPair, SigningKey as _};
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::CertificateDer;
-use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::X509Name;
 
 use super::{Authority, IssuedCertificate, PkiError, Usage, Validity, to_der};
-use crate::certificate::{is_usable_by, parse};
+use crate::certificate::{has_signed, is_usable_by, parse};
 use crate::describe::Description;
 use crate::settings::Side;
 use crate::subject::write_name;
@@ -102,15 +100,6 @@ impl Authority {
 }
 
 const UNSUPPORTED_SUBJECT: &str = "its subject has attributes that can't be copied exactly";
-
-/// Whether the key that belongs to `signer` has made the signature.
-pub(super) fn has_signed(signer: &X509Certificate<'_>, message: &[u8], signature: &[u8]) -> bool {
-    let key = &signer.public_key().subject_public_key.data;
-    let algorithms = default_provider().signature_verification_algorithms.all;
-    algorithms
-        .iter()
-        .any(|it| it.verify_signature(key, message, signature).is_ok())
-}
 
 /// Copies a name attribute by attribute. Parsing its text would change it: `CN=operator` followed by a
 /// tab would lose the tab.

@@ -216,38 +216,61 @@ fn a_name_that_constraints_do_not_cover_is_no_host() {
     assert!(!names_of(&with_alternative).matches("zk1.example"));
 }
 
-#[test]
-fn a_trusted_certificate_of_version_1_is_no_authority() {
-    let pki = Pki::new();
-    let issued = version_1(&pki.authority, &pki.client("CN=alice"));
-    let own = issue(None, "bob", |_| {});
-    let own = signed_as_version_1(&own.key, &own);
-    for trusted in [&issued, &own] {
-        assert_eq!(as_client(&pki, &trusted.certificates, trusted), Ok(()));
-        let forged = issue(Some(trusted), "admin", |_| {});
-        let alone = IssuedCertificate {
-            certificates: first(&forged),
-            ..forged.clone()
-        };
-        let result = as_client(&pki, &trusted.certificates, &alone);
-        refused(result, "X.509 version 1, which doesn't count as a CA");
-        assert!(as_client(&pki, pki.authority.certificate(), &forged).is_err());
+/// A certificate of version 1 with the common name `name`. `None` signs itself.
+fn issue_version_1(issuer: Option<&IssuedCertificate>, name: &str) -> IssuedCertificate {
+    let issued = issue(issuer, name, |_| {});
+    let issued = signed_as_version_1(&issuer.unwrap_or(&issued).key, &issued);
+    IssuedCertificate {
+        certificates: first(&issued),
+        ..issued
     }
-    let (_, warnings) = ServerTls::load(TlsSettings {
-        trust_store: pki.store("old.pem", &own.certificates),
+}
+
+fn trust_warnings(pki: &Pki, trusted: &str) -> Vec<crate::Warning> {
+    let settings = TlsSettings {
+        trust_store: pki.store("old.pem", trusted),
         ..pki.server_settings()
-    })
-    .unwrap();
-    assert!(warnings[0].problem.contains("not as a CA"));
+    };
+    ServerTls::load(settings).unwrap().1
 }
 
 #[test]
-fn an_authority_of_version_1_counts_once_it_is_signed_again() {
+fn a_self_signed_certificate_of_version_1_is_an_authority_with_a_warning() {
     let pki = Pki::new();
-    let alice = pki.client("CN=alice");
-    let old = version_1(&pki.authority, &root(&pki));
-    refused(as_client(&pki, &old.certificates, &alice), "sign it again");
-    assert_eq!(as_client(&pki, pki.authority.certificate(), &alice), Ok(()));
+    let root = issue_version_1(None, "Old CA");
+    // The tests of Apache ZooKeeper's C client give all certificates the same name.
+    for name in ["alice", "Old CA"] {
+        let issued = issue_version_1(Some(&root), name);
+        assert_eq!(as_client(&pki, &root.certificates, &issued), Ok(()));
+    }
+    let warnings = trust_warnings(&pki, &root.certificates);
+    assert!(
+        matches!(&warnings[..], [it] if it.problem.contains("CN=Old CA, which counts as a CA"))
+    );
+
+    let stranger = issue_version_1(Some(&issue_version_1(None, "Old CA")), "alice");
+    let result = as_client(&pki, &root.certificates, &stranger);
+    refused(result, "a different key");
+}
+
+#[test]
+fn a_certificate_of_version_1_that_another_key_has_signed_is_no_authority() {
+    let pki = Pki::new();
+    let root = issue_version_1(None, "Old CA");
+    for name in ["alice", "Old CA"] {
+        let client = issue_version_1(Some(&root), name);
+        assert_eq!(as_client(&pki, &client.certificates, &client), Ok(()));
+        assert_eq!(trust_warnings(&pki, &client.certificates), []);
+        let forged = issue(Some(&client), "admin", |_| {});
+        let alone = issue_version_1(Some(&client), "admin");
+        let result = as_client(&pki, &client.certificates, &alone);
+        refused(result, "own key, which doesn't count as a CA");
+        let both = root.certificates.clone() + &client.certificates;
+        for trusted in [&root.certificates, &client.certificates, &both] {
+            assert!(kinds::checked(&pki, trusted, &forged).is_err());
+            assert!(as_client(&pki, trusted, &alone).is_err());
+        }
+    }
 }
 
 #[test]
