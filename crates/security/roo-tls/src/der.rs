@@ -1,5 +1,7 @@
-//! A minimal reader and writer of ASN.1 DER values, used for inspecting key stores and for
-//! rewriting certificates.
+//! Takes ASN.1 DER values apart and puts them together, for inspecting key stores and for rewriting
+//! certificates. It uses the same parser as x509-parser, so both agree on where a value ends.
+
+use x509_parser::asn1_rs::{Any, FromDer as _, Length, ToDer as _};
 
 pub(crate) const BOOLEAN: u8 = 0x01;
 pub(crate) const INTEGER: u8 = 0x02;
@@ -16,37 +18,20 @@ const MAX_DEPTH: u32 = 24;
 
 /// Writes a value with this tag, made of these parts.
 pub(crate) fn wrap(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut bytes = vec![tag];
-    if let Ok(short @ ..0x80) = u8::try_from(length) {
-        bytes.push(short);
-    } else {
-        let length_bytes = length.to_be_bytes().into_iter();
-        let length_bytes: Vec<u8> = length_bytes.skip_while(|byte| *byte == 0).collect();
-        bytes.push(length_bytes.iter().fold(0x80, |first, _| first + 1));
-        bytes.extend(length_bytes);
-    }
+    Length::Definite(parts.iter().map(|part| part.len()).sum())
+        .write_der_header(&mut bytes)
+        .expect("writing to a vector doesn't fail");
     bytes.extend(parts.iter().copied().flatten());
     bytes
 }
 
-/// Takes one value from the front: its tag and its content.
+/// Takes one value from the front: the first byte of its tag, and its content.
 pub(crate) fn take<'b>(bytes: &mut &'b [u8]) -> Option<(u8, &'b [u8])> {
-    let (&[tag, first], mut rest) = bytes.split_first_chunk::<2>()?;
-    let mut length = usize::from(first);
-    if first >= 0x80 {
-        let (length_bytes, after) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        if length_bytes.is_empty() || length_bytes.len() > 4 {
-            return None;
-        }
-        length = length_bytes
-            .iter()
-            .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
-        rest = after;
-    }
-    let (content, rest) = rest.split_at_checked(length)?;
+    let tag = *bytes.first()?;
+    let (rest, value) = Any::from_der(bytes).ok()?;
     *bytes = rest;
-    Some((tag, content))
+    Some((tag, value.data))
 }
 
 /// Sums the iteration counts of the key derivation functions in the unencrypted parts of a key
