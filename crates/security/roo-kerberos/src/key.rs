@@ -170,8 +170,8 @@ impl Key {
 
     /// Makes a new key.
     pub(crate) fn random(kind: EncryptionType, random: &mut Random) -> Self {
-        let mut bytes = random.block().to_vec();
-        bytes.truncate(kind.key_length());
+        let mut bytes = vec![0; kind.key_length()];
+        random.fill(&mut bytes);
         Self { kind, bytes }
     }
 
@@ -212,7 +212,9 @@ impl Key {
         message: &[u8],
         random: &mut Random,
     ) -> der::Result<EncryptedData> {
-        let cipher = self.encrypt_with(usage, message, random.confounder());
+        let mut confounder = [0; BLOCK];
+        random.fill(&mut confounder);
+        let cipher = self.encrypt_with(usage, message, confounder);
         Ok(EncryptedData {
             etype: self.kind.number(),
             kvno: None::<UInt32>,

@@ -2,40 +2,26 @@
 
 use std::fmt;
 
-use sha2::{Digest as _, Sha256};
+use chacha20::ChaCha20Rng;
+use chacha20::rand_core::{Rng as _, SeedableRng as _};
 
 /// Makes unpredictable bytes from an unpredictable seed.
-pub struct Random {
-    seed: [u8; 32],
-    count: u64,
-}
+pub struct Random(ChaCha20Rng);
 
 impl Random {
     /// Creates a generator. The seed must come from the operating system and be used only once.
     #[must_use]
-    pub const fn new(seed: [u8; 32]) -> Self {
-        Self { seed, count: 0 }
+    pub fn new(seed: [u8; 32]) -> Self {
+        Self(ChaCha20Rng::from_seed(seed))
     }
 
-    /// The next 32 bytes.
-    pub fn block(&mut self) -> [u8; 32] {
-        self.count += 1;
-        let hash = Sha256::new().chain_update(self.seed);
-        hash.chain_update(self.count.to_be_bytes())
-            .finalize()
-            .into()
-    }
-
-    /// A confounder: the 16 random bytes that Kerberos puts before a message when encrypting it.
-    pub fn confounder(&mut self) -> [u8; 16] {
-        let block = self.block();
-        std::array::from_fn(|at| block.get(at).copied().unwrap_or_default())
+    pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
+        self.0.fill_bytes(bytes);
     }
 
     /// A random 30-bit nonce or sequence number. Some implementations fail to decode larger ones.
-    pub fn number(&mut self) -> u32 {
-        let [a, b, c, d, ..] = self.block();
-        u32::from_be_bytes([a, b, c, d]) >> 2
+    pub(crate) fn number(&mut self) -> u32 {
+        self.0.next_u32() >> 2
     }
 }
 

@@ -245,32 +245,13 @@ fn unescape_name(text: &str) -> Result<String, SaslError> {
     Ok(name)
 }
 
-fn new_hmac(key: &[u8]) -> Hmac<Sha256> {
-    Hmac::new_from_slice(key).expect("HMAC accepts keys of any length")
-}
-
 fn mac(key: &[u8], message: &[u8]) -> Hash {
-    new_hmac(key)
-        .chain_update(message)
-        .finalize()
-        .into_bytes()
-        .into()
+    let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length");
+    mac.chain_update(message).finalize().into_bytes().into()
 }
 
-/// PBKDF2 with one block.
 fn salt_password(password: &str, salt: &[u8], iterations: u32) -> Hash {
-    let keyed = new_hmac(password.as_bytes());
-    let hash = |message: &[u8]| -> Hash {
-        let mac = keyed.clone().chain_update(message);
-        mac.finalize().into_bytes().into()
-    };
-    let mut last = hash(&[salt, &[0, 0, 0, 1]].concat());
-    let mut sum = last;
-    for _ in 1..iterations {
-        last = hash(&last);
-        sum = xor(sum, last);
-    }
-    sum
+    pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, iterations)
 }
 
 fn xor(mut a: Hash, b: Hash) -> Hash {
