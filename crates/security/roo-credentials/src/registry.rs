@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
-use roo_tls::pki::HostKey;
+use roo_tls::pki::{HostKey, PkiError};
 use roo_tls::{Description, describe};
 use serde::{Deserialize, Serialize};
 
@@ -208,7 +208,7 @@ impl Registry {
 
     #[must_use]
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
+        serde_json::to_string(self).expect("all keys of its maps are strings or numbers")
     }
 
     /// The trusted CAs with their key ids, the oldest first. Servers have certificates from the oldest,
@@ -239,13 +239,13 @@ impl Registry {
     /// Adds a CA as the latest one, unless its key is known.
     ///
     /// # Errors
-    /// If `certificates` isn't PEM.
+    /// If `certificates` isn't PEM, or signing fails.
     pub fn add_ca(
         &mut self,
         certificates: &str,
         accepts_unrecorded: bool,
         signer: &HostKey,
-    ) -> Result<(), roo_tls::TlsError> {
+    ) -> Result<(), PkiError> {
         let mut ca = Ca {
             generation: self.ca_generation().saturating_add(1),
             certificates: format!("{}\n", certificates.trim_end()),
@@ -254,7 +254,7 @@ impl Registry {
             signature: Signature::default(),
         };
         let id = describe(certificates)?.key_id;
-        ca.signature = ca.sign(&id, signer);
+        ca.signature = ca.sign(&id, signer)?;
         self.cas.entry(id).or_insert(ca);
         self.next_revision();
         Ok(())
@@ -325,8 +325,8 @@ impl Registry {
                 );
             }
             None => {
+                host.signature = host.sign(&key, endorser).map_err(|it| it.to_string())?;
                 self.revoke_hosts(|it| it.id == host.id);
-                host.signature = host.sign(&key, endorser);
                 self.hosts.insert(key, host);
             }
         }
@@ -415,18 +415,25 @@ impl Registry {
     }
 
     /// Records a client's certificate, unless that is done.
+    ///
+    /// # Errors
+    /// If signing fails.
     pub fn add_client(
         &mut self,
         certificate: &Description,
         ca_generation: u32,
         is_operator: bool,
         signer: &HostKey,
-    ) {
+    ) -> Result<(), PkiError> {
+        let id = &certificate.fingerprint;
+        if self.clients.contains_key(id) {
+            return Ok(());
+        }
         let earlier = self
             .clients
             .values()
             .filter(|it| it.subject == certificate.subject);
-        let client = Client {
+        let mut client = Client {
             subject: certificate.subject.clone(),
             is_operator,
             ca_generation,
@@ -438,12 +445,9 @@ impl Registry {
             expires_at: millis(certificate.valid.to),
             ..Client::default()
         };
-        self.clients
-            .entry(certificate.fingerprint.clone())
-            .or_insert_with_key(|id| Client {
-                signature: client.sign(id, signer),
-                ..client
-            });
+        client.signature = client.sign(id, signer)?;
+        self.clients.insert(id.clone(), client);
+        Ok(())
     }
 
     /// Why a recorded certificate is no longer accepted, apart from its expiry.

@@ -268,7 +268,8 @@ impl TrustStore {
         self.update(|changed| {
             for certificate in due {
                 if let Some(ca) = registry.ca_without_records() {
-                    changed.add_client(certificate, ca.generation, false, &self.key);
+                    // The certificate needs no record, and the next review tries again.
+                    let _ = changed.add_client(certificate, ca.generation, false, &self.key);
                 }
                 if let Some(client) = changed.clients.get_mut(&certificate.fingerprint) {
                     client.last_used = client.last_used.max(Some(now));

@@ -100,7 +100,7 @@ impl Context {
         // count) set to zero.
         let header = [&start[..], &[0; 4], &sequence].concat();
         let signature = self.key.checksum(self.side.usage(), &[message, &header]);
-        let length = u16::try_from(signature.len()).unwrap_or_default();
+        let length = u16::try_from(signature.len()).expect("at most 24 bytes");
         let ec_and_rrc = [length.to_be_bytes(), [0; 2]].concat();
         [&start[..], &ec_and_rrc, &sequence, message, &signature].concat()
     }

@@ -285,7 +285,7 @@ impl Key {
             let first = encrypt_block(&self.bytes, fold(&constant));
             [first, encrypt_block(&self.bytes, first)].concat()
         } else {
-            let bits = u32::try_from(length * 8).unwrap_or_default();
+            let bits = u32::try_from(length * 8).expect("at most 256 bits");
             let parts = [&[0, 0, 0, 1], &constant[..], &[0], &bits.to_be_bytes()];
             self.untruncated_hmac(&self.bytes, &parts)
         };
@@ -348,7 +348,7 @@ fn encrypt_block(key: &[u8], block: [u8; BLOCK]) -> [u8; BLOCK] {
         16 => Aes128::new_from_slice(key).map(|cipher| cipher.encrypt_block(&mut block)),
         _ => Aes256::new_from_slice(key).map(|cipher| cipher.encrypt_block(&mut block)),
     }
-    .unwrap_or_default();
+    .expect("a `Key` has 16 or 32 bytes");
     block.into()
 }
 
@@ -359,7 +359,7 @@ fn fold(constant: &[u8]) -> [u8; BLOCK] {
     let bit = |at: usize| {
         let copy = at / bits;
         let from = (at % bits + copy * (bits - 13 % bits)) % bits;
-        let byte = constant.get(from / 8).copied().unwrap_or_default();
+        let byte = constant.get(from / 8).expect("`from` is less than `bits`");
         u128::from(byte >> (7 - from % 8) & 1)
     };
     // The least common multiple of the constant's length and the block size, in blocks.

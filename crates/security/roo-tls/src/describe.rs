@@ -47,8 +47,7 @@ pub fn describe(text: &str) -> Result<Description, TlsError> {
 /// The first half of a SHA-256, in hexadecimal.
 pub(crate) fn fingerprint(bytes: &[u8]) -> String {
     let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes);
-    let half = hash.as_ref().first_chunk().copied().unwrap_or_default();
-    format!("{:032x}", u128::from_be_bytes(half))
+    hex::encode(&hash.as_ref()[..16])
 }
 
 impl Description {

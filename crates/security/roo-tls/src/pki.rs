@@ -16,6 +16,7 @@ use rustls::pki_types::pem::PemObject;
 
 use crate::certificate::parse;
 use crate::der::{BIT_STRING, SEQUENCE, take, wrap};
+use crate::error::TlsError;
 
 pub use host_key::{HostKey, endorsed_keys, is_signed_by, key_id};
 pub use renewal::Verified;
@@ -27,6 +28,12 @@ pub struct PkiError(String);
 
 impl From<rcgen::Error> for PkiError {
     fn from(error: rcgen::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<TlsError> for PkiError {
+    fn from(error: TlsError) -> Self {
         Self(error.to_string())
     }
 }
@@ -252,13 +259,12 @@ impl Authority {
         if new.issuer().as_raw() == own.subject().as_raw() {
             return Ok(certificate.pem());
         }
-        let mut rest =
-            take(&mut new.tbs_certificate.as_ref()).map_or(&[][..], |(_, content)| content);
-        let [version, serial, algorithm, _issuer] = [(); 4].map(|()| {
-            take(&mut rest)
-                .map(|(tag, it)| wrap(tag, &[it]))
-                .unwrap_or_default()
-        });
+        let malformed = || PkiError("the new certificate is malformed".into());
+        let (_, mut rest) = take(&mut new.tbs_certificate.as_ref()).ok_or_else(malformed)?;
+        let fields = [(); 4].map(|()| take(&mut rest).map(|(tag, it)| wrap(tag, &[it])));
+        let [Some(version), Some(serial), Some(algorithm), Some(_issuer)] = fields else {
+            return Err(malformed());
+        };
         let content = wrap(
             SEQUENCE,
             &[&version, &serial, &algorithm, own.subject().as_raw(), rest],

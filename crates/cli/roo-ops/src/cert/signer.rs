@@ -134,8 +134,9 @@ impl Signer {
                     "the ensemble has {MAX_CLIENTS} certificates, which is the limit; replacing the CA removes those of the old one"
                 )));
             }
-            registry.add_client(new, signed_in.ca_generation(), is_operator, &key);
-            Ok(())
+            registry
+                .add_client(new, signed_in.ca_generation(), is_operator, &key)
+                .map_err(|error| Failure::failed(format!("cannot record {}: {error}", new.subject)))
         };
         ConnectArguments::for_operator(host)
             .run(async |client| registry::update(client, add).await)?;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use roo_tls::pki::{HostKey, is_signed_by};
+use roo_tls::pki::{HostKey, PkiError, is_signed_by};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -36,15 +36,12 @@ pub(super) trait Entry: Clone {
         false
     }
 
-    fn sign(&self, key: &str, signer: &HostKey) -> Signature {
-        // A key that was loaded can sign.
-        let value = signer
-            .sign(self.signed_content(key).to_string().as_bytes())
-            .unwrap_or_default();
-        Signature {
+    fn sign(&self, key: &str, signer: &HostKey) -> Result<Signature, PkiError> {
+        let value = signer.sign(self.signed_content(key).to_string().as_bytes())?;
+        Ok(Signature {
             signer: signer.id(),
             value: BASE64_STANDARD.encode(value),
-        }
+        })
     }
 
     fn is_signed_by(&self, key: &str, signer: &Host) -> bool {

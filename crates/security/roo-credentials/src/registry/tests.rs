@@ -65,7 +65,7 @@ fn members(version: i64, ids: &[i64]) -> Ensemble {
 fn an_older_copy_undoes_no_revocation() {
     let (mut new, ca, host) = with_ca();
     let app = sign(&ca, "app", 0);
-    new.add_client(&app, 1, false, &host);
+    new.add_client(&app, 1, false, &host).unwrap();
     let mut old = new.clone();
     new.clients.get_mut(&app.fingerprint).unwrap().is_revoked = true;
     new.revoke_hosts(|_| true);
@@ -94,11 +94,13 @@ fn an_older_copy_undoes_no_revocation() {
 #[test]
 fn neither_the_key_of_the_ca_nor_a_planted_registry_gives_a_login() {
     let (mut registry, ca, host) = with_ca();
-    registry.add_client(&sign(&ca, "alice", 0), 1, true, &host);
+    registry
+        .add_client(&sign(&ca, "alice", 0), 1, true, &host)
+        .unwrap();
     let forged = sign(&ca, "alice", 0);
     let (mut planted, before) = (registry.clone(), registry.clone());
     let thief = join(&mut planted, 2, None);
-    planted.add_client(&forged, 1, true, &thief);
+    planted.add_client(&forged, 1, true, &thief).unwrap();
     planted
         .clients
         .get_mut(&forged.fingerprint)
@@ -166,7 +168,9 @@ fn renewals_do_not_fill_the_registry() {
     let (mut registry, ca, host) = with_ca();
     for year in 0..10 {
         let mut renewed = registry.clone();
-        renewed.add_client(&sign(&ca, "app", 350 * year), 1, false, &host);
+        renewed
+            .add_client(&sign(&ca, "app", 350 * year), 1, false, &host)
+            .unwrap();
         registry.merge(&renewed);
     }
     let serials = Vec::from_iter(
@@ -184,14 +188,14 @@ fn what_a_removed_host_tells_a_stale_server_neither_spreads_nor_stays() {
         let removed = join(&mut current, 2, Some(&first));
         let mut stale = current.clone();
         let [genuine, direct, indirect] = ["app", "one", "two"].map(|name| sign(&ca, name, 0));
-        current.add_client(&genuine, 1, false, &removed);
+        current.add_client(&genuine, 1, false, &removed).unwrap();
         let mut forged = current.clone();
         current.revoke_hosts(|it| it.id == 2);
         // The removed host claims that this one is an operator's.
-        current.add_client(&direct, 1, false, &first);
+        current.add_client(&direct, 1, false, &first).unwrap();
         let accomplice = join(&mut forged, 3, Some(&removed));
-        forged.add_client(&direct, 1, true, &removed);
-        forged.add_client(&indirect, 1, true, &accomplice);
+        forged.add_client(&direct, 1, true, &removed).unwrap();
+        forged.add_client(&indirect, 1, true, &accomplice).unwrap();
         forged.revoke_hosts(|it| hides_behind_revocations && it.id > 1);
         stale.merge(&forged);
         assert_eq!(stale.clients.len(), 3);
