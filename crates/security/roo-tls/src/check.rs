@@ -48,23 +48,50 @@ pub fn check(
     let all = all.map_or(&store.trusted, |key| &key.certificates);
     let missing = || TlsError::new("keyStore.location", "the file contains no certificate");
     let leaf = leaf(all).ok_or_else(missing)?;
-    let algorithms = default_provider().signature_verification_algorithms.all;
-    let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
-    let refusal = match (
-        chain::verify(&trust, algorithms, side, (leaf, all), now),
-        host,
-    ) {
-        (Err(problem), _) => Some(explain(&problem)),
-        (Ok(()), Some(host)) if !names(leaf)?.matches(host) => Some(format!(
-            "it doesn't name {host}; issue one with that name in subjectAltName"
-        )),
-        (Ok(()), _) => None,
-    };
     Ok(CheckResult {
         certificate: Description::from_der(leaf)?,
-        refusal,
+        refusal: Verifier(trust).verify(leaf, all, host, now).err(),
         warnings,
     })
+}
+
+/// Verifies certificate chains as a TLS handshake does, at any given time.
+#[derive(Debug)]
+pub struct Verifier(Trust);
+
+impl Verifier {
+    /// Loads the trust store and the revocation lists of `settings`.
+    ///
+    /// # Errors
+    /// When a file can't be used.
+    pub fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
+        let files = Files::read(settings, Side::Client)?;
+        Trust::load(settings, &files, &mut Vec::new()).map(Self)
+    }
+
+    /// Verifies `leaf` as a server certificate if `host` is given, otherwise as a client certificate.
+    ///
+    /// # Errors
+    /// With the reason for a refusal.
+    pub fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: Option<&str>,
+        now: SystemTime,
+    ) -> Result<(), String> {
+        let side = host.map_or(Side::Client, |_| Side::Server);
+        let algorithms = default_provider().signature_verification_algorithms.all;
+        let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
+        chain::verify(&self.0, algorithms, side, (leaf, intermediates), now)
+            .map_err(|problem| explain(&problem))?;
+        match host {
+            Some(host) if !names(leaf).is_ok_and(|it| it.matches(host)) => Err(format!(
+                "it doesn't name {host}; issue one with that name in subjectAltName"
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Describes the certificates in a server's stores with properties that Java accepts, but that make our

@@ -44,7 +44,7 @@ mod suites;
 mod trust;
 mod verify;
 
-pub use check::{CheckResult, check, unsupported_certificates};
+pub use check::{CheckResult, Verifier, check, unsupported_certificates};
 pub use client::ClientTls;
 pub use describe::{Description, describe};
 pub use error::{TlsError, Warning};
