@@ -6,6 +6,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder, VerifiedPath};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::oid_registry::OID_X509_EXT_CRL_DISTRIBUTION_POINTS;
 
 use crate::certificate::{check_validity, parse};
 use crate::describe::fingerprint;
@@ -62,12 +63,13 @@ pub(crate) fn verify(
     // webpki's errors can't carry our reasons.
     let violation = Cell::new(None);
     let accepts = |anchor: &TrustAnchor<'_>, path: &VerifiedPath<'_>| {
-        violation.set(check_constraints(chain, anchor, path).err());
-        violation.get().is_none()
+        let result = check_path(trust, chain, anchor, path);
+        violation.set(result.clone().err());
+        result.is_ok()
     };
     find_path(trust, &verifiers, side, &certificates, now, accepts).map_err(|error| {
-        if let Some(reason) = violation.get() {
-            return custom_error(reason);
+        if let Some(reason) = violation.take() {
+            return reason;
         }
         let refused = RefusedChain {
             trust,
@@ -91,24 +93,45 @@ fn check_key_usage(leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
     }
 }
 
-/// Checks the constraints that are hidden from webpki, on a path that it has verified.
-fn check_constraints(
+/// Makes the checks that webpki lacks, on a path that it has verified.
+fn check_path(
+    trust: &Trust,
     chain: &[NormalizedCertificate<'_>],
     anchor: &TrustAnchor<'_>,
     path: &VerifiedPath<'_>,
-) -> Result<(), &'static str> {
-    let issuers = path
-        .intermediate_certificates()
-        .rev()
-        .map(webpki::Cert::der);
-    let copies = issuers.chain([path.end_entity().der()]);
-    let originals: Option<Vec<_>> = copies.map(|it| verified_original(chain, &it)).collect();
-    let originals = originals.ok_or("its chain is malformed")?;
-    subtrees::check(
-        anchor.name_constraints.as_deref().unwrap_or_default(),
-        &originals,
-    )?;
-    policies::check(&originals)
+) -> Result<(), CertificateError> {
+    let copies = path.intermediate_certificates().rev();
+    let mut originals = Vec::new();
+    for copy in copies.chain([&**path.end_entity()]) {
+        let original = verified_original(chain, &copy.der());
+        let original = original.ok_or_else(|| custom_error("its chain is malformed"))?;
+        check_revocation(trust, copy, original)?;
+        originals.push(original);
+    }
+    let constraints = anchor.name_constraints.as_deref().unwrap_or_default();
+    subtrees::check(constraints, &originals).map_err(custom_error)?;
+    policies::check(&originals).map_err(custom_error)
+}
+
+/// webpki reads only one of a CA's revocation lists. It also takes a partial list, which covers one
+/// distribution point, as proof for a certificate that names none (RFC 5280, section 6.3.3).
+fn check_revocation(
+    trust: &Trust,
+    copy: &webpki::Cert<'_>,
+    original: &X509Certificate<'_>,
+) -> Result<(), CertificateError> {
+    let mut extensions = original.extensions().iter();
+    let mut is_covered = trust.crls.is_empty()
+        || extensions.any(|it| it.oid == OID_X509_EXT_CRL_DISTRIBUTION_POINTS);
+    for list in trust.crls.iter().filter(|it| it.issuer() == copy.issuer()) {
+        if !matches!(list.find_serial(copy.serial()), Ok(None)) {
+            return Err(CertificateError::Revoked);
+        }
+        is_covered |= list.issuing_distribution_point().is_none();
+    }
+    is_covered
+        .then_some(())
+        .ok_or(CertificateError::UnknownRevocationStatus)
 }
 
 fn without_subject_constraints<'a>(anchor: &'a TrustAnchor<'_>) -> TrustAnchor<'a> {

@@ -9,6 +9,7 @@ mod kinds;
 mod pss;
 mod reloads;
 mod renewals;
+mod revocations;
 mod stores;
 
 use std::fs;

@@ -160,7 +160,7 @@ fn revocation_lists(
         let text = "OCSP isn't supported; the revocation lists are used instead";
         warnings.push(Warning::new("ocsp", text));
     }
-    let (mut lists, mut items) = (Vec::new(), Vec::new());
+    let (mut lists, mut items) = (Vec::<CertRevocationList<'_>>::new(), Vec::new());
     for (path, bytes) in &files.crls {
         let found = if bytes.first() == Some(&der::SEQUENCE) {
             vec![bytes.clone()]
@@ -192,5 +192,7 @@ fn revocation_lists(
             lists.push(list.into());
         }
     }
+    // webpki verifies only the first list that seems to fit, so a complete one must come first.
+    lists.sort_by_key(|it| it.issuing_distribution_point().is_some());
     Ok((lists, items))
 }
