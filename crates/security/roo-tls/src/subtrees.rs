@@ -24,11 +24,15 @@ const OUTSIDE: &str = "the name constraints of its CA don't allow its subject or
 /// Checks a path that ends with the leaf, below a trusted CA with the constraints `anchor`.
 pub(crate) fn check(anchor: &[u8], path: &[&X509Certificate<'_>]) -> Result<(), &'static str> {
     let mut inherited = vec![Subtrees::read(anchor)];
-    for certificate in path {
-        if !inherited
-            .iter()
-            .all(|it| it.as_ref().is_some_and(|it| it.allow(certificate)))
-        {
+    for (index, certificate) in path.iter().enumerate() {
+        // RFC 5280, section 6.1.3: a CA may certify its own next key, whatever its name.
+        let is_exempt = index + 1 < path.len()
+            && certificate.subject().as_raw() == certificate.issuer().as_raw();
+        let allows = |it: &Option<Subtrees<'_>>| {
+            it.as_ref()
+                .is_some_and(|it| is_exempt || it.allow(certificate))
+        };
+        if !inherited.iter().all(allows) {
             return Err(OUTSIDE);
         }
         let own = certificate.extensions().iter();

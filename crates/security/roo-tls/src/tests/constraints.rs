@@ -140,6 +140,34 @@ fn subject_constraints_are_enforced_for_trusted_and_intermediate_cas() {
 }
 
 #[test]
+fn subject_constraints_spare_a_new_key_of_the_same_ca_but_no_leaf() {
+    let pki = Pki::new();
+    let root = root(&pki);
+    let limited = issue(Some(&root), "Limited", |params| {
+        as_authority(params);
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: vec![GeneralSubtree::DirectoryName(name(&["Acme"]))],
+            excluded_subtrees: Vec::new(),
+        });
+    });
+    let renewed = issue(Some(&limited), "Limited", as_authority);
+    let check = |issued: &IssuedCertificate| {
+        let chain = CertificateDer::pem_slice_iter(issued.certificates.as_bytes());
+        let chain = Vec::from_iter(chain.flatten());
+        let verifier = crate::Verifier::load(&pki.client_settings(None)).unwrap();
+        verifier.verify(&chain[0], &chain[1..], None, UNIX_EPOCH + YEAR * 60)
+    };
+    let below = |subject| {
+        issue(Some(&renewed), "", |it| {
+            it.distinguished_name = name(&[subject])
+        })
+    };
+    assert_eq!(check(&below("Acme")), Ok(()));
+    refused(check(&below("Other")), "allow its subject");
+    refused(check(&renewed), "allow its subject");
+}
+
+#[test]
 fn email_constraints_apply_to_alternative_names_or_else_to_the_subject() {
     let pki = Pki::new();
     let root = root(&pki);
