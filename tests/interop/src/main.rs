@@ -33,6 +33,7 @@ mod ops;
 mod outages;
 mod pattern;
 mod peer_tls;
+mod pkits;
 mod power_cuts;
 mod quorums;
 mod reads;
@@ -107,6 +108,8 @@ enum Command {
     Outages(outages::OutagesArgs),
     /// Change a running ensemble to TLS between its servers, and to new certificates.
     PeerTls,
+    /// Check certificate chains and revocation lists from NIST's test suite PKITS.
+    Pkits,
     /// Test votes, groups and weights, and how many servers a quorum needs.
     Quorums(quorums::QuorumsArgs),
     /// Test in each readMode whether reads show the writes of other servers.
@@ -159,6 +162,7 @@ fn run() -> Result<()> {
         Command::Ops => ops::run(),
         Command::Outages(arguments) => outages::run(&arguments),
         Command::PeerTls => peer_tls::run(),
+        Command::Pkits => pkits::run(),
         Command::Quorums(arguments) => quorums::run(&arguments),
         Command::Reads(arguments) => reads::run(&arguments),
         Command::Recipes(arguments) => recipes::run(&arguments),

@@ -253,6 +253,7 @@ pub(super) static STEPS: &[Step] = &[
         interop("kerberos", &[])
     }),
     nightly("stores", &[&JAVA, &OPENSSL], |_| interop("stores", &[])),
+    nightly("pkits", &[&PYTHON, &OPENSSL], |_| interop("pkits", &[])),
     step("quorums", &[], |_| interop("quorums", &[])),
     step("reconfig", &[], |_| interop("reconfig", &[])),
     step("peer TLS", &[], |_| interop("peer-tls", &[])),

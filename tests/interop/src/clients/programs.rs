@@ -59,7 +59,7 @@ pub(super) const PROGRAMS: &[(&str, Prepare)] = &[
 ];
 
 /// The source directory of a client's programs, and their working directory.
-pub(super) fn directories(client: &str) -> Result<(PathBuf, PathBuf)> {
+pub(crate) fn directories(client: &str) -> Result<(PathBuf, PathBuf)> {
     let source = root().join("tests/interop/clients").join(client);
     let work = root().join("target/interop/clients").join(client);
     fs::create_dir_all(&work)?;
