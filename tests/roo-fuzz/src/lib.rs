@@ -6,13 +6,17 @@
 //! line in [`TARGETS`], a file in `fuzz/fuzz_targets` with its `[[bin]]`, and a folder of seeds.
 //!
 //! In reading order: [`wire`], what clients send; [`login`] and [`kerberos`], how they log in;
-//! [`certificates`], who they are; [`text`], what people write; [`files`], the files in the data
+//! [`certificates`] and [`chains`], who they are; [`credentials`], whom an ensemble of `roo init`
+//! trusts; [`text`], what people write; [`files`], the files in the data
 //! directory; [`quorum`], what Apache's servers send to other servers; [`session`], a whole server
 //! without sockets and files.
 
 pub mod certificates;
+pub mod chains;
+pub mod credentials;
 pub mod files;
 pub mod kerberos;
+mod keys;
 pub mod login;
 pub mod quorum;
 pub mod session;
@@ -41,6 +45,9 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("kerberos_files", kerberos::kerberos_files),
     ("kerberos_tokens", kerberos::kerberos_tokens),
     ("certificate", certificates::certificate),
+    ("certificate_chain", chains::certificate_chain),
+    ("join_request", credentials::join_request),
+    ("registry", credentials::registry),
     ("key_store", certificates::key_store),
     ("quorum_messages", quorum::quorum_messages),
     ("quorum_snapshot", quorum::quorum_snapshot),

@@ -37,3 +37,18 @@ fn every_target_is_a_program_of_the_fuzzer() {
         assert!(source.contains(&format!("::{name}(bytes)")), "{path}");
     }
 }
+
+/// If a format changes, these seeds could silently stop at the first check.
+#[test]
+fn seeds_with_signatures_get_past_them() {
+    for seed in fs::read_dir(fuzz().join("corpus/certificate_chain")).unwrap() {
+        let path = seed.unwrap().path();
+        let name = path.file_name().unwrap().to_string_lossy();
+        let is_accepted = chains::is_accepted(&fs::read(&path).unwrap());
+        assert_eq!(is_accepted, name.starts_with("valid_"), "{name}");
+    }
+    let seed = fs::read(fuzz().join("corpus/registry/later")).unwrap();
+    assert!(credentials::merged(&seed).clients.contains_key("new"));
+    let seed = fs::read(fuzz().join("corpus/join_request/three_hosts")).unwrap();
+    assert_eq!(credentials::joined(&seed), 2);
+}
