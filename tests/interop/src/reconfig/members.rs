@@ -160,13 +160,7 @@ impl Members {
                 "server {} has {found:#?} instead of {expected:#?}",
                 member.id
             );
-            let (mut written, suffix) = on_disk(member)?;
-            // RooKeeper publishes a client address for every server, or for none (C-355).
-            let lacks_address = |line: &String| line.starts_with("server.") && !line.contains(';');
-            if member.is_ours() && written.iter().any(lacks_address) {
-                let lines = written.iter().filter_map(|line| line.split(';').next());
-                written = lines.map(str::to_owned).collect();
-            }
+            let (written, suffix) = on_disk(member)?;
             ensure!(
                 written == found && suffix == version,
                 "server {} has {found:#?}, version {version}, but its file {suffix} has {written:#?}",

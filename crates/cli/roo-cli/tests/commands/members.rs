@@ -8,6 +8,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_testkit::cluster::{Cluster, Member};
 use roo_testkit::disk::copy_dir;
 use roo_testkit::session::{Change, Session};
+use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{Wait, await_true, await_value};
 
 use crate::support::process::{kind, roo};
@@ -229,21 +230,26 @@ fn a_host_with_another_name_joins_with_tls() {
     }
 }
 
-#[test]
-fn clients_learn_the_addresses_of_all_servers_or_of_none() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = prepare(dir.path(), &[]);
+/// Starts two members whose lines have no client address, and a third server whose line has one.
+fn start_with_one_client_address(cluster: &mut Cluster) {
     let mut list = Vec::from_iter((0..2).map(|at| cluster[at].line(cluster[at].role)));
-    let new = line(&cluster[2]);
     for at in 0..3 {
         let member = &mut cluster[at];
-        list.extend((at == 2).then(|| new.clone()));
+        list.extend((at == 2).then(|| line(member)));
         member.create_data_dir().unwrap();
         member.list.clone_from(&list);
         member.launch(&[]).unwrap();
     }
     write(&cluster[0], "/started");
-    run(&cluster[0], &format!("member add {new}")).assert_code(0);
+}
+
+#[test]
+fn roo_member_publishes_the_client_addresses_of_all_servers_or_of_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &[]);
+    start_with_one_client_address(&mut cluster);
+    run(&cluster[0], &format!("member add {}", line(&cluster[2])))
+        .assert_all(0, &["Add a client port to every line"]);
     for at in 0..3 {
         let published = read(&cluster[at], "/zookeeper/config");
         assert!(
@@ -251,6 +257,29 @@ fn clients_learn_the_addresses_of_all_servers_or_of_none() {
             "{published}"
         );
     }
+}
+
+#[test]
+fn reconfig_publishes_the_client_address_that_it_was_given() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = prepare(dir.path(), &[DYNAMIC, "skipACL=yes"]);
+    start_with_one_client_address(&mut cluster);
+    let reconfig = |id: u8| {
+        let joining = format!("server.{id}=127.0.0.1:1{id}:2{id}:observer;127.0.0.1:3{id}");
+        let mut session = Session::open_soon(cluster[0].address()).unwrap();
+        let reply = session.reconfig(&Change::joining(&joining)).unwrap();
+        assert_contains(String::from_utf8_lossy(&reply.body), &joining);
+        assert_contains(read(&cluster[1], "/zookeeper/config"), &joining);
+        joining
+    };
+    reconfig(8);
+    run(&cluster[0], &format!("member add {}", line(&cluster[2]))).assert_code(0);
+    let published = read(&cluster[1], "/zookeeper/config");
+    assert!(!published.contains(';'), "{published}");
+    let joining = reconfig(9);
+    cluster[1].kill().unwrap();
+    cluster[1].restart().unwrap();
+    assert_contains(read(&cluster[1], "/zookeeper/config"), &joining);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use roo_client::ErrorKind;
-use roo_proto::ensemble::parse_member;
+use roo_proto::ensemble::{Ensemble, parse_member};
 use roo_proto::ids::ServerId;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure};
@@ -127,6 +127,12 @@ pub fn run(
             "\nCopy these lines to every zoo.cfg now; no restart is needed. With the old list, a \
              server that loses its data can start a second ensemble.",
         );
+        if Ensemble::parse(&servers).is_ok_and(|it| it.has_partial_client_addresses()) {
+            text.push_str(
+                "\nAdd a client port to every line as you copy them. Otherwise clients such as \
+                 Curator will only use the servers that have one.",
+            );
+        }
     }
     if let Some(id) =
         remove.filter(|id| has_registry && !servers.contains(&format!("server.{id}=")))

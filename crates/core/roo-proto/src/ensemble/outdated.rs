@@ -18,6 +18,8 @@ const MAX_FINGERPRINTS: usize = 1024;
 /// Begins the line with the fingerprints. In a properties file, such a line is a comment, so Apache
 /// ZooKeeper ignores it.
 const PREFIX: &str = "!outdated=";
+/// Takes the place of the newest fingerprint if a client's `reconfig` came after the last command.
+const CLIENT_RECONFIG: u64 = 0;
 
 /// Fingerprints of *lists* (ids, roles, groups and weights) and of *lines* (one server's addresses).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,6 +59,21 @@ impl Outdated {
         for fingerprint in lines.chain([list_fingerprint(current)]) {
             self.0.retain(|it| *it != fingerprint);
         }
+    }
+
+    /// The fingerprints for the ensemble that a client's `reconfig` makes of this one.
+    #[must_use]
+    pub(super) fn after_reconfig(&self) -> Self {
+        let mut next = self.clone();
+        if self.is_from_command() {
+            next.insert(CLIENT_RECONFIG);
+        }
+        next
+    }
+
+    /// Whether the ensemble comes from one of our commands, rather than from zoo.cfg or `reconfig`.
+    pub(super) fn is_from_command(&self) -> bool {
+        self.0.last().is_some_and(|it| *it != CLIENT_RECONFIG)
     }
 
     fn insert(&mut self, fingerprint: u64) {

@@ -74,7 +74,7 @@ pub fn plan(
         let why = format!("at least {min} participants must remain");
         return Err(refusal(ErrorCode::BAD_ARGUMENTS, &why));
     }
-    next.outdated.clone_from(&last_seen.outdated);
+    next.outdated = last_seen.outdated.after_reconfig();
     next.version = zxid.0;
     Ok(next)
 }

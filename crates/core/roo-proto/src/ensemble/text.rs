@@ -84,8 +84,7 @@ impl Ensemble {
         ensemble.outdated = Outdated::default();
         // Compat: C-355 in differences.md: Curator only uses the servers whose client addresses are
         // listed, if any are.
-        let mut members = self.members.values();
-        if members.any(|it| it.client.is_none() && it.secure_client.is_none()) {
+        if self.outdated.is_from_command() && self.has_partial_client_addresses() {
             for member in ensemble.members.values_mut() {
                 (member.client, member.secure_client) = (None, None);
             }
@@ -95,6 +94,13 @@ impl Ensemble {
             address.election_port.get_or_insert(0);
         }
         ensemble.to_text()
+    }
+
+    /// Whether some members have a client address, and others don't.
+    #[must_use]
+    pub fn has_partial_client_addresses(&self) -> bool {
+        let is_listed = |member: &Member| member.client_addresses().next().is_some();
+        self.members.values().any(is_listed) && !self.members.values().all(is_listed)
     }
 
     /// The content of a dynamic configuration file: sorted lines without the version, which is in
