@@ -25,7 +25,9 @@
 //!   the durable mark with `forceSync=no`, or if a power failure keeps only one of their updates.
 //! - **Known predecessors.** Before the first record of an epoch is written, `roo.state` has the
 //!   epoch's *predecessor*, the last zxid before it. Within an epoch, zxids are consecutive. A start
-//!   can therefore detect a gap, even at the end of an epoch. The last 256 epochs are kept.
+//!   can therefore detect a gap, even at the end of an epoch. An old entry is only needed if its
+//!   epoch begins a log. `roo.state` records up to which epoch it has dropped the others, so that
+//!   their absence never counts as damage.
 //! - **Matching lineage.** The lineage in `roo.state` identifies each epoch by a random token from
 //!   its leader, which is saved before the epoch's first record. After a crash, the lineage may
 //!   lack an epoch, but it never has another timeline's token for a record.

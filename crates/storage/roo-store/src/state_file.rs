@@ -131,10 +131,26 @@ impl StoredState {
                 }
                 fields
                     .iter()
-                    .try_for_each(|(key, value)| state.parse(key, value))
+                    .try_for_each(|(key, value)| state.parse(key, value))?;
+                if offset == 2 * SECTOR && fields.get("forgotten").is_none() {
+                    state.upgrade_from_0_5_0();
+                }
+                Some(())
             })?;
         }
         Ok(state)
+    }
+
+    /// Version 0.5.0 forgot predecessors without a trace, and then found its history unverified.
+    /// That cause may hide a lesser one, so the server keeps recovering, but it may lead again. If
+    /// the history really is unverified, the start finds that out once more.
+    fn upgrade_from_0_5_0(&mut self) {
+        if self.predecessors.infer_forgotten()
+            && let Some(recovering) = &mut self.health.recovering
+            && recovering.cause == Cause::Unverified
+        {
+            recovering.cause = Cause::Damage;
+        }
     }
 
     /// Applies one line; `None` if it's invalid.
@@ -160,6 +176,7 @@ impl StoredState {
                 let epoch = field()?.parse().ok()?;
                 self.predecessors.insert(epoch, zxid(field()?)?);
             }
+            "forgotten" => self.predecessors.forgotten_upto = value.parse().ok()?,
             "lineage" => self.lineage.push(EpochStart {
                 epoch: field()?.parse().ok()?,
                 token: u64::from_str_radix(field()?, 16).ok()?,
@@ -260,6 +277,10 @@ impl StoredState {
             let branch = start.branch.map_or("-", Branch::name);
             line(format_args!("lineage={epoch} {token:x} {after:x} {branch}"));
         }
+        line(format_args!(
+            "forgotten={}",
+            self.predecessors.forgotten_upto
+        ));
         for (epoch, zxid) in self.predecessors.iter() {
             line(format_args!("predecessor={epoch} {:x}", zxid.0));
         }

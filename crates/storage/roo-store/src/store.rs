@@ -26,7 +26,7 @@ use crate::disk::Disk;
 use crate::ensemble_file::RememberedEnsembles;
 use crate::epoch_file::{self, EpochFile};
 use crate::error::StoreError;
-use crate::file_name::SnapshotFile;
+use crate::file_name::{SnapshotFile, list_logs};
 use crate::health::{Health, MAX_FINDINGS};
 use crate::history_replacement;
 use crate::log::record::encode_record;
@@ -55,7 +55,7 @@ pub struct Store {
     unwritten: (Option<Zxid>, Vec<u8>),
     /// Whether [`Self::append`] has changed the predecessors since the last save. If so, they are
     /// saved before the records are written; otherwise a start couldn't verify those records.
-    has_new_predecessor: bool,
+    pub(crate) has_new_predecessor: bool,
     /// See [`Self::stage_lineage`].
     staged_lineage: Option<Lineage>,
     meta: Arc<MetaFile>,
@@ -477,6 +477,12 @@ impl Store {
         self.has_new_predecessor = false;
         self.state.cluster = Some(self.meta.get().cluster);
         let disk = self.disk.as_ref();
+        if self.state.predecessors.is_full() {
+            let logs = list_logs(disk, &self.dir.logs)?.into_iter();
+            // The unwritten records may begin another log.
+            let starts = logs.map(|log| log.zxid).chain(self.unwritten.0);
+            self.state.predecessors.forget_oldest(starts);
+        }
         disk.join(&mut || self.file.save(disk, &mut self.state), &mut || {
             self.meta.save()
         })?;

@@ -301,13 +301,13 @@ impl Scan {
                 self.unverified_predecessors.push((zxid.epoch(), before));
                 return None;
             }
-            Continuity::Unknown => {
+            continuity @ (Continuity::Unknown | Continuity::Forgotten) => {
                 // Another program, such as Apache's server, may have continued from a snapshot that
                 // was ahead of its log. If that snapshot is damaged, replaying across it would skip
                 // changes.
                 let mut skipped = self.rejected.iter().map(|(file, _)| file.zxid);
                 let skipped = skipped.find(|it| before < *it && *it < zxid && it.counter() > 0);
-                if skipped.is_none() {
+                if skipped.is_none() && continuity == Continuity::Unknown {
                     self.predecessors.insert(zxid.epoch(), before);
                 }
                 skipped?

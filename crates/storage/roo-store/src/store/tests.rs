@@ -551,7 +551,7 @@ fn zeros_overwrite_no_record_and_add_no_log() {
     }
     assert!(server.store.log().has_filled_space(0));
     assert_eq!(
-        crate::file_name::list_logs(&disk, &path("")).unwrap().len(),
+        list_logs(&disk, &path("")).unwrap().len(),
         1
     );
     assert_eq!(
@@ -568,7 +568,7 @@ fn a_snapshot_ends_a_filled_log_too_so_that_a_start_does_not_need_it() {
     server.store.prefill_log(1 << 17).unwrap();
     server.store.roll().unwrap();
     server.snapshot(Zxid(2)).unwrap();
-    assert!(crate::file_name::list_logs(&disk, &path("")).unwrap()[0].len < 8192);
+    assert!(list_logs(&disk, &path("")).unwrap()[0].len < 8192);
     disk.replace(&path("log.1"), None);
     server.write(&zxids(0, 3..=4)).unwrap();
     assert_eq!(
