@@ -61,7 +61,9 @@ pub const fn explain(cause: Cause) -> &'static str {
     match cause {
         Cause::Empty => "it has no data",
         Cause::OldSnapshot => "it was interrupted while receiving a leader's snapshot",
-        Cause::Outdated => "another program has used its directory, or a file in it is old",
+        Cause::Outdated => {
+            "another program or a standalone server has used its directory, or a file in it is old"
+        }
         Cause::Copy => "its directory is a copy, which may be old",
         Cause::Mismatch => "its data doesn't match the digest in its files",
         Cause::Rollback => "its files were rolled back to an earlier state",

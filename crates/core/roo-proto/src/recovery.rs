@@ -82,7 +82,8 @@ pub enum Cause {
     /// The server has installed a snapshot that may lack a part of its previous history; see
     /// [`snapshot_may_lose_records`].
     OldSnapshot,
-    /// Another program has used the data directory, or the file `roo.state` is an old copy.
+    /// Another program or a standalone server has used the data directory, or the file `roo.state`
+    /// is an old copy.
     Outdated,
     /// The data directory is a copy, which may be outdated.
     Copy,

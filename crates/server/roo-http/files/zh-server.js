@@ -133,7 +133,8 @@ export default {
   'it found damage {time} ago: {text}': '{time} 前发现数据损坏：{text}',
   'it has no data': '它没有数据',
   "it was interrupted while receiving a leader's snapshot": '它在接收 Leader 的快照时被中断',
-  'another program has used its directory, or a file in it is old': '其他程序使用过它的目录，或其中有文件已过时',
+  'another program or a standalone server has used its directory, or a file in it is old':
+    '其他程序或单机服务器使用过它的目录，或其中有文件已过时',
   'its directory is a copy, which may be old': '它的目录是一份副本，可能已过时',
   "its data doesn't match the digest in its files": '它的数据与文件中的摘要不符',
   'its files were rolled back to an earlier state': '它的文件被回滚到了较早的状态',

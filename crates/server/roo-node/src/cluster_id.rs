@@ -104,7 +104,7 @@ pub(crate) fn record_start(
 
 /// The number of nodes in an empty tree: `/`, `/zookeeper`, `/zookeeper/config` and
 /// `/zookeeper/quota`.
-const SYSTEM_NODES: usize = 4;
+pub const SYSTEM_NODES: usize = 4;
 
 /// Tracks the cluster ids of this server and its peers, and stores this server's in `roo.meta`.
 pub struct ClusterIdTracker {

@@ -188,6 +188,9 @@ impl Startup {
         };
         let has_initialize_file = dir.has_initialize(disk)?;
         let (store, opened) = recovery::open(&self.disk, dir, &settings, self.plan, loader)?;
+        if let (Some(error), OnDamage::Accept) = (&opened.needs_space, self.on_damage) {
+            return Err(error.clone());
+        }
         log_findings(&opened, disk);
         log_lost_writes(disk, dir);
         // An empty member that isn't recovering had the file `initialize` at an earlier start.
@@ -269,7 +272,11 @@ impl LoadedNode {
     pub fn finish(self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
         remove_obsolete_files(self.disk.as_ref(), &self.dir);
         let (disk, dir) = (self.disk.as_ref(), &self.dir);
-        let probe = || data_dir::has_disk_space(disk, &dir.logs, self.config.min_free_bytes);
+        let may_write = self.opened.needs_space.is_none();
+        let min_free_bytes = self.config.min_free_bytes;
+        let probe = || -> Result<bool, StoreError> {
+            Ok(may_write && data_dir::has_disk_space(disk, &dir.logs, min_free_bytes)?)
+        };
         // If the disk is still full after `make_room`, the server starts without writing. It then
         // purges old files, and restarts when there is enough space.
         let has_disk_space = probe()? || {
@@ -284,7 +291,9 @@ impl LoadedNode {
             store,
             ..
         } = self;
-        cluster_id::record_start(store.meta(), config.member.is_some(), tree.nodes)?;
+        if may_write {
+            cluster_id::record_start(store.meta(), config.member.is_some(), tree.nodes)?;
+        }
         let cluster_id = Arc::new(ClusterIdTracker::new(
             Arc::clone(store.meta()),
             config.data_dir.clone(),
@@ -420,7 +429,12 @@ impl Node {
         state: &State,
         now: Time,
     ) -> Replica {
-        let (logs, opened) = (self.dir.logs.display(), &self.opened);
+        let opened = &self.opened;
+        let unsaved = opened
+            .needs_space
+            .as_ref()
+            .and_then(|it| it.path().parent());
+        let full = unsaved.unwrap_or(&self.dir.logs).display();
         if let Some(zab) = zab {
             let mut replica = Replica::member(config, zab, now);
             if opened
@@ -435,7 +449,7 @@ impl Node {
             replica
         } else if self.config.member.is_some() {
             tracing::warn!(
-                "the disk of {logs} is full: this server can't join its ensemble until {} MiB \
+                "the disk of {full} is full: this server can't join its ensemble until {} MiB \
                  are free",
                 limits::FREE_BYTES_TO_RESUME >> 20
             );
@@ -444,7 +458,7 @@ impl Node {
             Replica::standalone(config, state, now)
         } else {
             tracing::warn!(
-                "the disk of {logs} is full: this server serves reads only, until space is freed"
+                "the disk of {full} is full: this server serves reads only, until space is freed"
             );
             Replica::read_only(config, state, now)
         }

@@ -36,8 +36,12 @@
 //! - **Snapshot first.** A new directory gets a snapshot before its first record, because Apache
 //!   ZooKeeper doesn't start from logs alone.
 //!
-//! # Removing files
+//! # Doubts and removed files
 //!
+//! - **Lasting doubts.** A doubt about a member's data only ends when the member adopts a leader's
+//!   history, or on an operator's order: `roo recover`, or `initialize` for an empty member. Until
+//!   `roo.state` records the doubt, nothing changes the evidence for it. A standalone server keeps
+//!   no doubts, so a member's data is always doubtful after such a server has used it.
 //! - **Recovery first.** `roo.state` says that a member is recovering before a damaged or doubtful
 //!   part of its history is moved aside. Otherwise, a crash could leave a shortened history that
 //!   looks intact. There are two exceptions, in which the next start would find the same problem

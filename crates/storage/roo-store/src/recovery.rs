@@ -66,6 +66,11 @@ pub trait Loader {
 
     /// Completes the state. Returns false if it doesn't match the last digest in the files.
     fn finish(&mut self) -> bool;
+
+    /// Whether the finished state has nodes that clients have created.
+    fn has_nodes(&self) -> bool {
+        true
+    }
 }
 
 /// How to open a data directory.
@@ -120,6 +125,9 @@ pub struct OpenReport {
     pub original_last: Option<Zxid>,
     /// The directories to which damaged files were moved.
     pub moved_aside: Option<ReplacedFiles>,
+    /// Set if a full disk has kept the start from saving conclusions that must not get lost. The
+    /// server must then write nothing, and start again when there is room.
+    pub needs_space: Option<StoreError>,
 }
 
 /// The snapshots of a directory.

@@ -472,7 +472,7 @@ impl Store {
         history_replacement::move_snapshots(disk.as_ref(), &self.dir, |_| true, replaced)
     }
 
-    /// Durably replaces `roo.state`, and `roo.meta` if it has changed. Waits for one sync.
+    /// Durably replaces `roo.state`, and `roo.meta` if it has changed. Usually waits for one sync.
     pub(crate) fn save(&mut self) -> Result<(), StoreError> {
         self.has_new_predecessor = false;
         self.state.cluster = Some(self.meta.get().cluster);
@@ -483,9 +483,17 @@ impl Store {
             let starts = logs.map(|log| log.zxid).chain(self.unwritten.0);
             self.state.predecessors.forget_oldest(starts);
         }
-        disk.join(&mut || self.file.save(disk, &mut self.state), &mut || {
-            self.meta.save()
-        })?;
+        // Safety of order: the old `roo.meta` may be the evidence for a doubt that the start has
+        // found (invariant *Lasting doubts*). An empty directory needs none.
+        let cause = self.state.health.recovering.map(|it| it.cause);
+        if !self.file.exists() && cause > Some(Cause::Empty) {
+            self.file.save(disk, &mut self.state)?;
+            self.meta.save()?;
+        } else {
+            disk.join(&mut || self.file.save(disk, &mut self.state), &mut || {
+                self.meta.save()
+            })?;
+        }
         self.check_in_debug_builds();
         Ok(())
     }

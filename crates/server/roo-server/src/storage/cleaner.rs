@@ -216,7 +216,10 @@ impl Cleaner {
         } else {
             limits::FREE_BYTES_TO_RESUME
         };
-        if can_write(&self.shared, bytes) {
+        // `dataDir` may be on another disk. If that is full, the start would only end up here again.
+        let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.dir.snapshots);
+        let fits_metadata = || matches!(has_disk_space(disk, dir, FREE_BYTES_TO_START), Ok(true));
+        if can_write(&self.shared, bytes) && fits_metadata() {
             restart_process("disk space is available again");
         }
     }

@@ -69,7 +69,7 @@ pub fn open(
     let mut start = Startup::new(disk, dir, settings, plan)?;
     let expected = start.expected_logs();
     let mut scan = scan(disk, dir, settings, expected, loader)?;
-    start.assess(&scan, loader.finish())?;
+    start.assess(&scan, loader)?;
     start.finish(&mut scan)
 }
 
@@ -87,6 +87,10 @@ struct Startup<'a> {
     /// durable mark and the epochs depend on it, so the files are read only once: an epoch that
     /// cancels the mark must also count when the server decides whether to trust its log.
     file_epochs: Epochs,
+    /// Whether the server may only write once this start has saved `roo.state`. Any other write,
+    /// even the note of a clean stop, could erase the evidence for a doubt about a member's data
+    /// (invariant *Lasting doubts*).
+    must_save: bool,
     plan: StartPlan,
 }
 
@@ -121,6 +125,9 @@ impl<'a> Startup<'a> {
             settings,
             stored_mark: state.durable_mark,
             file_epochs,
+            must_save: settings.member.is_some()
+                || state.member.is_some()
+                || plan.mode == Mode::Forced,
             state,
             plan,
         })
@@ -195,8 +202,8 @@ impl<'a> Startup<'a> {
     }
 
     /// Collects the reasons not to trust the files, and computes the new content of `roo.state`.
-    fn assess(&mut self, scan: &Scan, matches_digest: bool) -> Result<(), StoreError> {
-        let last = scan.replayed.last;
+    fn assess(&mut self, scan: &Scan, loader: &mut dyn Loader) -> Result<(), StoreError> {
+        let (last, matches_digest) = (scan.replayed.last, loader.finish());
         if self.state.health.recovering.is_none() {
             self.state.damaged_since = None;
         }
@@ -228,7 +235,7 @@ impl<'a> Startup<'a> {
             self.add_recovery_reason(Cause::Mismatch, self.dir.snapshots.clone(), what);
         }
         match self.settings.member {
-            Some(me) => self.assess_member(me, scan)?,
+            Some(me) => self.assess_member(me, scan, loader.has_nodes())?,
             None => self.assess_standalone(last)?,
         }
         let state = &mut self.state;
@@ -282,6 +289,7 @@ impl<'a> Startup<'a> {
                 "this server was recovering in its ensemble, and its data is incomplete or wrong";
             self.add_recovery_reason(Cause::Damage, self.dir.snapshots.clone(), what);
         }
+        // Any other doubt comes back when the server is a member again; see `is_former_member`.
         self.state.health.recovering = None;
         let was_member = self.state.member.take().is_some();
         if last.epoch() == 0 {
@@ -298,7 +306,12 @@ impl<'a> Startup<'a> {
         }
     }
 
-    fn assess_member(&mut self, me: ServerId, scan: &Scan) -> Result<(), StoreError> {
+    fn assess_member(
+        &mut self,
+        me: ServerId,
+        scan: &Scan,
+        has_nodes: bool,
+    ) -> Result<(), StoreError> {
         let last = scan.replayed.last;
         // An old copy lacks later promises and acknowledged writes, so its vote could elect a
         // leader that lacks them too.
@@ -306,7 +319,58 @@ impl<'a> Startup<'a> {
             let what = "this is a copy of a data directory, which may be old";
             self.add_recovery_reason(Cause::Copy, self.dir.snapshots.clone(), what);
         }
-        let was_member = self.state.member.is_some();
+        let (epochs, highest_known) = self.position(scan)?;
+        // A member without data may have lost its disk, so it starts as recovering. Until it has
+        // adopted an epoch, it counts as empty even if it has records, because they may be only a
+        // part of a leader's history. Data from a standalone server is complete, though. Sessions
+        // don't count as data: a host with a new disk may serve some before it's configured. Later
+        // starts find this decision in `roo.state`.
+        let has_standalone_data = last > Zxid::ZERO && epochs.accepted == 0 && has_nodes;
+        let is_empty = self.state.member.is_none() && epochs.current == 0 && !has_standalone_data;
+        if !is_empty && self.is_former_member(last) {
+            let what =
+                "this data comes from an ensemble, but a standalone server has used it since";
+            self.add_recovery_reason(Cause::Outdated, self.dir.snapshots.clone(), what);
+        }
+        self.state.member = Some((me, epochs));
+        let causes = self
+            .plan
+            .recovery_reasons
+            .iter()
+            .map(|(cause, _)| Recovering {
+                cause: *cause,
+                highest_known_position: highest_known,
+            });
+        let health = &mut self.state.health;
+        for recovering in causes.chain(is_empty.then_some(Recovering::EMPTY)) {
+            health.recovering = Some(recovering.merged_with(health.recovering));
+        }
+        // With the file `initialize`, the operator confirms that the server is new and has lost
+        // nothing.
+        if health.recovering.is_some_and(|it| it.cause == Cause::Empty)
+            && self.dir.has_initialize(self.disk.as_ref())?
+        {
+            health.recovering = None;
+        }
+        Ok(())
+    }
+
+    /// Whether a standalone server has used data that ends with `last`, and that comes from a member.
+    ///
+    /// Such a server neither looks for a member's doubts nor keeps them, and its own writes have
+    /// zxids that the ensemble may have used for others (invariant *Lasting doubts*).
+    fn is_former_member(&self, last: Zxid) -> bool {
+        // Not the record in `roo.meta`, which an interrupted start of a member may have changed.
+        let was_member = self.state.cluster.as_ref().is_some_and(|it| it.was_member);
+        self.plan.origin.has_state()
+            && self.state.member.is_none()
+            && (was_member || last.epoch() > 0)
+    }
+
+    /// The epochs that a member can claim with the history in `scan`, and the highest position that
+    /// it's known to have reached.
+    fn position(&mut self, scan: &Scan) -> Result<(Epochs, Position), StoreError> {
+        let last = scan.replayed.last;
         let mut epochs = self.epochs(last)?;
         if !self.plan.origin.has_state() && scan.snapshot.is_none() && last == Zxid::ZERO {
             // The data is gone, but `currentEpoch` may be left (invariant *Honest epoch*).
@@ -342,33 +406,7 @@ impl<'a> Startup<'a> {
             // The lost records may precede the current epoch (invariant *Honest epoch*).
             epochs.current = epochs.current.min(last.epoch());
         }
-        self.state.member = Some((me, epochs));
-        // A member without data may have lost its disk, so it starts as recovering. Until it has
-        // adopted an epoch, it counts as empty even if it has records, because they may be only a
-        // part of a leader's history. Data from a standalone server is complete, though. Later
-        // starts find this decision in `roo.state`.
-        let has_standalone_data = last > Zxid::ZERO && epochs.accepted == 0;
-        let is_empty = !was_member && epochs.current == 0 && !has_standalone_data;
-        let causes = self
-            .plan
-            .recovery_reasons
-            .iter()
-            .map(|(cause, _)| Recovering {
-                cause: *cause,
-                highest_known_position: highest_known,
-            });
-        let health = &mut self.state.health;
-        for recovering in causes.chain(is_empty.then_some(Recovering::EMPTY)) {
-            health.recovering = Some(recovering.merged_with(health.recovering));
-        }
-        // With the file `initialize`, the operator confirms that the server is new and has lost
-        // nothing.
-        if health.recovering.is_some_and(|it| it.cause == Cause::Empty)
-            && self.dir.has_initialize(self.disk.as_ref())?
-        {
-            health.recovering = None;
-        }
-        Ok(())
+        Ok((epochs, highest_known))
     }
 
     /// Determines the epochs from `roo.state` and from the files `acceptedEpoch` and
@@ -432,32 +470,19 @@ impl<'a> Startup<'a> {
             .then(|| quarantine(must_record.then_some(&mut store), disk, dir, settings, scan))
             .transpose()?;
         let snapshot = scan.snapshot.as_ref();
-        let snapshot_path = snapshot.map(|file| file.path.as_path());
-        let mut sync_history = || make_durable(disk, &dir.logs, snapshot_path, &scan.replayed);
         if settings.log.force_sync {
             store.state.durable_mark = last;
         }
-        let mut is_saved = false;
-        let mut save = || match save_metadata(&mut store, disk, dir, &self.plan.logs) {
-            // A full disk must not prevent the start: a standalone server can still serve reads, and a
-            // member waits for space.
-            Err(error) if error.is_full() => Ok(()),
-            saved => saved.map(|()| is_saved = true),
-        };
-        // If the durable mark doesn't change, saving it needn't wait for the history's sync.
-        if last == self.stored_mark && !origin.is_copy() && !is_damaged {
-            disk.join(&mut sync_history, &mut save)?;
-        } else {
-            sync_history().and_then(|()| save())?;
-        }
+        let is_unchanged = last == self.stored_mark && !origin.is_copy() && !is_damaged;
+        let unsaved = sync_and_save(&mut store, disk, dir, scan, &self.plan.logs, is_unchanged)?;
         let epochs = store.state.member.map(|(_, epochs)| epochs);
-        if is_saved {
+        if unsaved.is_none() {
             // Remove `initialize` after one start. Otherwise, a member that loses its data later
             // would pass for a new one, and vote although it has forgotten its promises.
             if epochs.is_some() {
                 dir.remove_initialize(disk)?;
             }
-        } else if matches!(origin, Origin::Own(_)) {
+        } else if matches!(origin, Origin::Own(_)) && !self.must_save {
             store.file.reopen(disk);
         }
         let found = list_snapshots(disk, &dir.snapshots)?.into_iter();
@@ -482,6 +507,7 @@ impl<'a> Startup<'a> {
             repaired: self.plan.repaired,
             original_last,
             moved_aside: kept,
+            needs_space: unsaved.filter(|_| self.must_save),
         };
         Ok((store, opened))
     }
@@ -500,10 +526,13 @@ impl<'a> Startup<'a> {
             small_file::remove(disk, &dir.root().join(FALLBACK_NEXT_FILE))?;
         }
         // If this start lowers the current epoch, `currentEpoch` must change before `roo.state`
-        // (invariant *Epoch files follow*).
+        // (invariant *Epoch files follow*). A value above the accepted epoch waits, though: no start
+        // believes it, and it may be the only evidence for a doubt (invariant *Lasting doubts*).
         let (file, dir) = (EpochFile::Current, &dir.snapshots);
         if let Some((_, epochs)) = self.state.member
-            && epoch_file::read(disk, dir, file).is_ok_and(|it| it > Some(epochs.current))
+            && let Ok(Some(found)) = epoch_file::read(disk, dir, file)
+            && epochs.current < found
+            && found <= epochs.accepted
         {
             epoch_file::store(disk, dir, file, epochs.current)?;
         }
@@ -540,6 +569,37 @@ fn read_epoch_files(
         accepted: read(EpochFile::Accepted)?,
         current: read(EpochFile::Current)?,
     })
+}
+
+/// Makes the history and then the metadata durable. If `is_unchanged`, the durable mark stays as it
+/// is, so saving it needn't wait for the history's sync.
+///
+/// A full disk must not prevent the start: a standalone server can still serve reads, and a member
+/// waits for space. So that error is returned as a value.
+fn sync_and_save(
+    store: &mut Store,
+    disk: &dyn Disk,
+    dir: &DataDir,
+    scan: &Scan,
+    logs: &LogLocation,
+    is_unchanged: bool,
+) -> Result<Option<StoreError>, StoreError> {
+    let snapshot = scan.snapshot.as_ref().map(|file| file.path.as_path());
+    let mut sync_history = || make_durable(disk, &dir.logs, snapshot, &scan.replayed);
+    let mut unsaved = None;
+    let mut save = || match save_metadata(store, disk, dir, logs) {
+        Err(error) if error.is_full() => {
+            unsaved = Some(error);
+            Ok(())
+        }
+        saved => saved,
+    };
+    if is_unchanged {
+        disk.join(&mut sync_history, &mut save)?;
+    } else {
+        sync_history().and_then(|()| save())?;
+    }
+    Ok(unsaved)
 }
 
 /// Writes `roo.state`, `roo.meta`, the epoch files and `roo.pair`. An ordinary restart waits for
@@ -644,6 +704,8 @@ fn move_aside(
     Ok(())
 }
 
+#[cfg(test)]
+mod doubt_tests;
 #[cfg(test)]
 mod live_copy_tests;
 #[cfg(test)]

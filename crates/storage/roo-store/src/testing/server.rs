@@ -61,6 +61,7 @@ pub(crate) fn settings(member: Option<ServerId>) -> Settings {
 pub(crate) struct ZxidLoader {
     pub(crate) zxids: Vec<Zxid>,
     pub(crate) has_wrong_digest: bool,
+    pub(crate) has_no_nodes: bool,
 }
 
 impl Loader for ZxidLoader {
@@ -76,6 +77,10 @@ impl Loader for ZxidLoader {
 
     fn finish(&mut self) -> bool {
         !self.has_wrong_digest
+    }
+
+    fn has_nodes(&self) -> bool {
+        !self.has_no_nodes
     }
 }
 

@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use roo_proto::lineage::MAX_EPOCHS;
+use roo_proto::recovery::Recovering;
+use roo_store::disk::OsDisk;
+use roo_store::state_file::StoredState;
+use roo_testkit::disk::copy_dir;
 use roo_testkit::servers::{await_mode, free_ports, output_of};
 use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
@@ -197,6 +201,77 @@ fn one_server_grows_to_three() {
     for server in others.iter().chain([&first]) {
         await_mode(server.address, "");
         assert!(has(server, "/a"));
+    }
+}
+
+#[test]
+fn a_restored_member_that_has_run_standalone_is_not_trusted_but_can_found_an_ensemble() {
+    let dir = tempfile::tempdir().unwrap();
+    let (one, list) = (dir.path().join("1"), list());
+    let [two, three] = new_ensemble(dir.path(), &list);
+    prepare(&one, 1, &list);
+    let first = Server::of(&one);
+    await_mode(first.address, "follower");
+    first.session().create("/a", b"data").unwrap();
+    first.stop();
+    let (backup, clone) = (dir.path().join("backup"), dir.path().join("clone"));
+    copy_dir(&one.join("data"), &backup).unwrap();
+    // Only servers 1 and 2 get this write.
+    let first = Server::of(&one);
+    await_mode(first.address, "follower");
+    three.stop();
+    let mut client = Session::open_soon(first.address).unwrap();
+    client.create("/acknowledged", b"").unwrap();
+    drop([first, two]);
+
+    fs::remove_dir_all(one.join("data")).unwrap();
+    copy_dir(&backup, &one.join("data")).unwrap();
+    configure(&one, "");
+    assert_has(&one, "/a");
+    prepare(&one, 1, &list);
+    let (first, _three) = (Server::of(&one), Server::of(&dir.path().join("3")));
+    first.await_log("a standalone server has used it since");
+    let _two = Server::of(&dir.path().join("2"));
+    await_mode(first.address, "follower");
+    assert!(has(&first, "/acknowledged"));
+
+    let (one, list) = (clone.join("1"), self::list());
+    fs::create_dir_all(&one).unwrap();
+    copy_dir(&backup, &one.join("data")).unwrap();
+    configure(&one, "");
+    create(&one, "/b");
+    let servers = [1, 2, 3].map(|id| {
+        prepare(&clone.join(id.to_string()), id, &list);
+        Server::of(&clone.join(id.to_string()))
+    });
+    for server in &servers {
+        await_mode(server.address, "");
+        assert!(has(server, "/a") && has(server, "/b"));
+    }
+}
+
+#[test]
+fn an_empty_standalone_server_does_not_vote_like_an_intact_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let (one, list) = (dir.path().join("1"), list());
+    fs::create_dir(&one).unwrap();
+    configure(&one, "");
+    let server = Server::of(&one);
+    server.session().close().unwrap();
+    server.stop();
+    prepare(&one, 1, &list);
+    let first = Server::of(&one);
+    let state = StoredState::read(&OsDisk, &one.join("data/version-2"));
+    assert_eq!(
+        state.unwrap().unwrap().health.recovering,
+        Some(Recovering::EMPTY)
+    );
+    let others = [2, 3].map(|id| {
+        prepare(&dir.path().join(id.to_string()), id, &list);
+        Server::of(&dir.path().join(id.to_string()))
+    });
+    for server in others.iter().chain([&first]) {
+        await_mode(server.address, "");
     }
 }
 

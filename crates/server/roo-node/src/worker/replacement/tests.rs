@@ -1,3 +1,5 @@
+use std::io::ErrorKind;
+
 use roo_proto::ids::{ServerId, WallTime};
 use roo_proto::jute::{self, DecodeError};
 use roo_replica::durable_log::DurableLog;
@@ -9,7 +11,7 @@ use roo_store::sim_disk::{Crash, SimDisk};
 
 use super::*;
 use crate::config::{MemberConfig, NodeConfig};
-use crate::start::{Environment, Node, OnDamage, Startup, TreeSummary, open_dir};
+use crate::start::{Environment, LoadedNode, Node, OnDamage, Startup, TreeSummary, open_dir};
 use crate::worker::BoxedError;
 
 /// A process that keeps nothing in memory, and gets snapshots in small pieces.
@@ -59,7 +61,7 @@ impl Host for Stateless {
     }
 }
 
-fn start(disk: &SimDisk) -> (Node, StorageWorker) {
+fn load(disk: &SimDisk, on_damage: OnDamage) -> Result<LoadedNode, StoreError> {
     let ensemble = Ensemble::parse("server.1=a:1:2\nserver.2=b:1:2\nversion=100000002").unwrap();
     let member = MemberConfig {
         me: ServerId(1),
@@ -94,20 +96,42 @@ fn start(disk: &SimDisk) -> (Node, StorageWorker) {
         empty_cluster_id: 3,
         epoch_token: 4,
     };
-    let (dir, disk) = (open_dir(&config, disk).unwrap(), Arc::new(disk.clone()));
-    let startup = Startup::new(disk, &dir, config, environment, OnDamage::Recover, &|_| {
-        false
-    });
-    let tree = TreeSummary {
-        nodes: 0,
-        is_untouched: true,
-    };
-    startup
-        .unwrap()
-        .load(&mut Stateless)
-        .unwrap()
-        .finish(tree)
-        .unwrap()
+    let (dir, disk) = (open_dir(&config, disk)?, Arc::new(disk.clone()));
+    Startup::new(disk, &dir, config, environment, on_damage, &|_| false)?.load(&mut Stateless)
+}
+
+const TREE: TreeSummary = TreeSummary {
+    nodes: 0,
+    is_untouched: true,
+};
+
+fn start(disk: &SimDisk) -> (Node, StorageWorker) {
+    load(disk, OnDamage::Recover).unwrap().finish(TREE).unwrap()
+}
+
+#[test]
+fn a_member_whose_start_has_saved_nothing_waits_even_if_its_log_has_room() {
+    let original = SimDisk::new();
+    start(&original);
+    original.move_to("backup");
+    let mut waits = 0;
+    for room in 0..20 {
+        let filling = || {
+            let disk = original.after_kill();
+            disk.fail_from(disk.steps() + room, ErrorKind::StorageFull);
+            disk
+        };
+        let disk = filling();
+        let loaded = load(&disk, OnDamage::Recover).ok();
+        if let Some(loaded) = loaded.filter(|it| it.opened.needs_space.is_some()) {
+            disk.fail_from(u64::MAX, ErrorKind::StorageFull);
+            assert!(!loaded.finish(TREE).unwrap().0.has_disk_space);
+            // `roo recover` must not report a success that the next start knows nothing of.
+            assert!(load(&filling(), OnDamage::Accept).is_err_and(|it| it.is_full()));
+            waits += 1;
+        }
+    }
+    assert!(waits > 0);
 }
 
 /// The body of a snapshot without sessions and ACLs.
