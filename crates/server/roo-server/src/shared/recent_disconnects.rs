@@ -19,8 +19,8 @@ use crate::shared::io_handle::NO_SESSION;
 /// Bytes of the identities that the server remembers of each disconnected client.
 const DISCONNECTED_ID_BYTES: usize = 1024;
 
-/// The maximum size of the saved list that is loaded.
-const MAX_FILE_BYTES: usize = 4 * 1024 * 1024;
+/// The size of the longest list that can be saved. JSON may take six bytes for one of a name.
+const MAX_FILE_BYTES: usize = limits::RECENT_DISCONNECTS * (6 * DISCONNECTED_ID_BYTES + 128);
 
 /// A connection that has ended.
 #[derive(Clone, Debug)]
@@ -202,5 +202,29 @@ mod tests {
             add(session, 4);
         }
         assert_eq!((port(1), port(2)), (None, Some(4)));
+    }
+
+    #[test]
+    fn a_full_list_of_the_longest_names_survives_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, disk) = (dir.path().join("clients"), roo_store::disk::OsDisk);
+        let name = "n".repeat(DISCONNECTED_ID_BYTES - size_of::<Id>() - "x509".len());
+        let ids: Arc<[Id]> = Arc::from([Id::new("x509", &name)]);
+        let departed = RecentDisconnects::default();
+        let sessions = (i64::MIN..).map(SessionId);
+        let sessions = Vec::from_iter(sessions.take(limits::RECENT_DISCONNECTS + 1));
+        for session in &sessions {
+            departed.add(DisconnectedClient {
+                last_contact: None,
+                session: *session,
+                address: SocketAddr::from(([0xffff_u16; 8], u16::MAX)),
+                ids: Arc::clone(&ids),
+            });
+        }
+        departed.save(&disk, &path);
+        let restarted = RecentDisconnects::default();
+        restarted.load(&disk, &path);
+        assert_eq!(restarted.find(&sessions).len(), limits::RECENT_DISCONNECTS);
+        assert!(restarted.find(&sessions[..1]).is_empty());
     }
 }
