@@ -297,4 +297,27 @@ mod tests {
         assert!(details.len() < 2000);
         assert_eq!(details.last().unwrap().session.as_deref(), Some("9999"));
     }
+
+    #[test]
+    fn the_latest_events_survive_a_restart_after_the_file_was_written_anew() {
+        let disk: Arc<dyn Disk> = Arc::new(roo_store::disk::OsDisk);
+        let dir = tempfile::tempdir().unwrap();
+        let open = || {
+            let log = EventLog::default();
+            log.open(Arc::clone(&disk), dir.path().join("events"), true);
+            log
+        };
+        let log = open();
+        log.add(event(Kind::Process, Level::Info, "started".into()));
+        for number in 0..3 * MAX_APPENDED_BYTES / 10_000 {
+            log.add(event(Kind::Log, Level::Warning, format!("{number:10000}")));
+            log.save();
+        }
+        let len = std::fs::metadata(dir.path().join("events")).unwrap().len();
+        assert!(len < (MAX_APPENDED_BYTES + 2 * QUEUE_BYTES) as u64, "{len}");
+        let texts =
+            |log: &EventLog| Vec::from_iter(log.find(|_| true).into_iter().map(|it| it.text));
+        assert_eq!(texts(&log)[0], "started");
+        assert!(texts(&open()) == texts(&log));
+    }
 }

@@ -371,3 +371,44 @@ fn sessions_and_acls_count_towards_the_memory_for_loading() {
         assert_eq!([2, 20].map(fits), [false, true]);
     }
 }
+
+#[test]
+fn counters_that_have_wrapped_around_survive_a_snapshot() {
+    let create = |path: &str, parent_cversion| Txn::Create {
+        op: op_code::CREATE,
+        node: CreateTxn {
+            parent_cversion,
+            ..testing::node(path)
+        },
+        ephemeral: false,
+    };
+    let set_data = Txn::SetData {
+        path: "/a".into(),
+        data: None,
+        version: roo_proto::stat::version_after(i32::MAX),
+    };
+    // A `parent_cversion` of -1 stands for the next one.
+    let txns = [
+        create("/a", 1),
+        create("/a/b", i32::MAX),
+        create("/a/c", -1),
+        set_data,
+    ];
+    let mut state = State::new(Rules::default(), 5);
+    for (zxid, txn) in (1..).zip(txns) {
+        let header = TxnHeader {
+            client_id: 1,
+            cxid: 0,
+            zxid: Zxid(zxid),
+            time: zxid,
+        };
+        state.apply(&header, txn, &mut Vec::new());
+    }
+    let mut bytes = Vec::new();
+    let id = state.begin_snapshot(&mut bytes).id;
+    while !state.snapshot_slice(id, 10, usize::MAX, &mut bytes) {}
+    let restarted = loaded(&bytes);
+    let stat = restarted.tree.persisted(restarted.tree.find("/a").unwrap());
+    assert_eq!((stat.version, stat.cversion), (i32::MIN, i32::MIN));
+    assert_eq!(facts(&restarted), facts(&state));
+}

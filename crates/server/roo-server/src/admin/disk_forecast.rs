@@ -78,4 +78,22 @@ mod tests {
         let slow = (0..144).map(|i| (step(i), 100_000_000 - i)).collect();
         assert_eq!(estimate_days_until_full(&slow), None);
     }
+
+    #[test]
+    fn only_the_last_day_counts() {
+        let (disk, root) = (roo_store::sim_disk::SimDisk::new(), "/d".as_ref());
+        let (dir, forecast) = (DataDir::unlocked(root, root), DiskForecast::default());
+        // The disk fills up for a day, and then stays as it is.
+        let day = MAX_SAMPLES as u64;
+        for index in 0..2 * day {
+            disk.set_space(roo_store::disk::Space {
+                free: (1000 - index.min(day)) << 20,
+                total: 1000 << 20,
+                device: 1,
+            });
+            forecast.record(&disk, &dir, Time(index * SAMPLE_INTERVAL_MS));
+            assert!(index != day || forecast.days_until_full().is_some());
+        }
+        assert_eq!(forecast.days_until_full(), None);
+    }
 }

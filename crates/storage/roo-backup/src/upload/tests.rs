@@ -93,6 +93,10 @@ impl Storage for FaultyStore {
     }
 
     async fn delete(&self, paths: Vec<String>) -> Result<usize, BackupError> {
+        // S3 accepts no more in one request.
+        if paths.len() > 1000 {
+            return Err(failed());
+        }
         let mut objects = self.objects.lock().unwrap();
         Ok(paths.iter().filter_map(|path| objects.remove(path)).count())
     }
@@ -645,4 +649,17 @@ fn one_follower_has_the_first_turn_whoever_leads() {
     let ids = [1, 2, 3].map(ServerId);
     let ranks = |leader| ids.map(|me| rank(ids.into_iter(), me, (me != leader).then_some(leader)));
     assert_eq!(ids.map(ranks), [[3, 0, 1], [0, 3, 1], [0, 1, 3]]);
+}
+
+#[tokio::test]
+async fn more_segments_than_fit_into_one_request_are_deleted() {
+    let objects = Arc::new(FaultyStore::default());
+    for zxid in 0..2500 {
+        let times = (WallTime(0), WallTime(0));
+        let segment = Segment::of(b"", Zxid(zxid), Zxid(zxid + 1), times);
+        let path = object_path(HISTORY, crate::object::LOGS, &segment.name());
+        objects.objects.lock().unwrap().insert(path, Vec::new());
+    }
+    let deleted = store(&objects).delete(HISTORY, &[], Zxid(2400)).await;
+    assert_eq!((deleted.unwrap(), objects.count()), (2400, 100));
 }

@@ -1,6 +1,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::WallTime;
 
 use super::*;
@@ -9,6 +10,7 @@ use crate::disk::layer::Operation;
 use crate::encryption::tests::disks;
 use crate::health::MAX_FINDINGS;
 use crate::predecessors::Predecessors;
+use crate::recovery::MAX_CANDIDATES;
 use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{Fault, content, crash_at_every_step, edit, overwrite, used_len};
 use crate::testing::hooked_disk::hooked;
@@ -755,4 +757,78 @@ fn an_unverified_history_stays_accepted_after_a_running_server_was_forced() {
     server.store.force_recovery(NOW).unwrap();
     let server = Server::on(&disk.after_kill(), MEMBER);
     assert_eq!((server.cause(), server.history), (None, whole_history()));
+}
+
+#[test]
+fn a_server_that_never_purges_starts_from_its_newest_snapshot() {
+    let disk = SimDisk::new();
+    let mut server = Server::on(&disk, MEMBER);
+    server.adopt(1).unwrap();
+    let history = zxids(1, 1..=u32::try_from(MAX_CANDIDATES).unwrap() + 10);
+    for zxid in &history {
+        server.store.roll().unwrap();
+        server.write(&[*zxid]).unwrap();
+        server.snapshot(*zxid).unwrap();
+    }
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!(server.opened.snapshot.as_ref(), history.last());
+    assert_eq!((server.cause(), server.history), (None, history));
+}
+
+#[test]
+fn damage_once_a_month_never_stops_a_member() {
+    let disk = disk_of(MEMBER);
+    for month in 0..MAX_FINDINGS + 5 {
+        remove(&disk, "log.200000006");
+        let now = WallTime(NOW.0 + i64::try_from(month).unwrap() * 30 * 24 * 3_600_000);
+        let settings = Settings {
+            now,
+            ..settings(MEMBER)
+        };
+        let started = Server::start_with(&shared(&disk), settings, ZxidLoader::default());
+        let mut server = started.unwrap();
+        let findings = &server.store.health().findings;
+        assert_eq!(findings.len(), MAX_FINDINGS.min(month + 1));
+        assert_eq!(findings.last().unwrap().time, now);
+        server.write(&zxids(2, 6..=10)).unwrap();
+        server.adopt(2).unwrap();
+    }
+    assert_eq!(Server::on(&disk, MEMBER).cause(), None);
+}
+
+#[test]
+fn the_latest_outdated_server_lists_survive_a_restart() {
+    let list = |id| Ensemble::parse(&format!("server.{id}=a:1:2\nversion=7")).unwrap();
+    let mut active = list(0);
+    for id in 1..=1100 {
+        active.outdated.insert_list(&list(id));
+        // Each change marks the lists in the servers' configurations again.
+        active.outdated.insert_list(&list(1));
+    }
+    let disk = disk_of(MEMBER);
+    let store = &mut Server::on(&disk, MEMBER).store;
+    let change = store.change_ensembles(|known| {
+        known.activate(&active);
+        known.earlier_lists = active.outdated.clone();
+    });
+    change.unwrap();
+    let server = Server::on(&disk.after_crash(Crash::Lost), MEMBER);
+    let known = server.store.meta().get().cluster.ensembles;
+    for outdated in [known.active.unwrap().outdated, known.earlier_lists] {
+        let found = [1, 2, 1100].map(|id| outdated.contains_list(&list(id)));
+        assert_eq!(found, [true, false, true]);
+    }
+    assert_eq!(server.cause(), None);
+}
+
+#[test]
+fn more_witnessed_voters_than_fit_into_a_sector_do_no_harm() {
+    let disk = disk_of(MEMBER);
+    let witnessed = (2..=40).map(|id| (ServerId(id), LAST)).collect();
+    let store = &mut Server::on(&disk, MEMBER).store;
+    store.record_progress(LAST, witnessed).unwrap();
+    store.close().unwrap();
+    let server = Server::on(&disk, MEMBER);
+    assert_eq!((server.cause(), server.opened.commit_mark), (None, LAST));
+    assert!((15..39).contains(&server.opened.witnessed.len()));
 }

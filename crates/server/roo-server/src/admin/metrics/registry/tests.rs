@@ -197,3 +197,17 @@ fn long_names_of_nodes_get_no_metric() {
     assert_eq!(stats.write_per_namespace.lock().len(), 1);
     assert_eq!(stats.counters.metric_namespaces.load(Ordering::Relaxed), 1);
 }
+
+#[test]
+fn only_the_first_top_level_nodes_get_a_metric() {
+    let stats = ServerStats::default();
+    let sizes = Tally {
+        count: 1,
+        ..Tally::default()
+    };
+    for number in (0..300).chain([0]) {
+        stats.record_namespace_writes(&number.to_string(), &sizes);
+    }
+    assert_eq!(stats.write_per_namespace.lock().len(), 256);
+    assert_eq!(stats.counters.metric_namespaces.load(Ordering::Relaxed), 44);
+}
