@@ -360,9 +360,31 @@ fn interop(kind: &str, arguments: &[&str]) -> Result<()> {
     build::run_built("interop", &[&[kind], arguments].concat(), &[])
 }
 
+/// Variables that a developer's shell may have. The nightly run sets them, to check that
+/// `.cargo/runner` keeps them from the tests.
+const HOSTILE_VARIABLES: &[(&str, &str)] = &[
+    ("ROO_NO_SUCH_SETTING", "1"),
+    ("ROO_SERVERS", "127.0.0.1:1"),
+    ("ROO_TLS", "true"),
+    ("ROO_TICK_TIME", "never"),
+    ("ROO_LOG_FORMAT", "json"),
+    ("ZOO_MY_ID", "x"),
+    ("JVMFLAGS", "-Dzookeeper.skipACL=yes"),
+    ("SERVER_JVMFLAGS", "-Djute.maxbuffer=1"),
+    ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
+    ("KRB5_CONFIG", "/"),
+    ("http_proxy", "http://127.0.0.1:1"),
+    ("ALL_PROXY", "http://127.0.0.1:1"),
+    ("LC_ALL", "tr_TR.UTF-8"),
+    ("TZ", "Asia/Kathmandu"),
+    ("NO_COLOR", "1"),
+    ("TERM", "dumb"),
+];
+
 fn tests(tier: Tier) -> Result<()> {
     let roo = tier.program();
-    let variables = [("ROOKEEPER_BIN", release::text(&roo)?)];
+    let mut variables = vec![("ROOKEEPER_BIN", release::text(&roo)?)];
+    variables.extend(tier.choose(&[][..], HOSTILE_VARIABLES));
     let arguments = [&["--no-fail-fast"], tier.tested_packages()].concat();
     build::cargo("test", tier.features(), &arguments, &variables)
 }

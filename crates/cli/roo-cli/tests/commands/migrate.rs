@@ -13,8 +13,7 @@ use crate::support::ensemble::Ensemble;
 use crate::support::process::roo;
 
 fn migrate(words: &[&str]) -> Output {
-    let mut command = roo();
-    Output::of(command.env_remove("ROO_SERVERS").arg("migrate").args(words))
+    Output::of(roo().arg("migrate").args(words))
 }
 
 #[test]

@@ -165,7 +165,7 @@ fn without_a_trust_store_the_authorities_of_the_system_count() {
         let mut command = command(&hosts, path, &["whoami"]);
         command.env("ROO_CERT", path.join("client-alice.pem"));
         command.env("SSL_CERT_FILE", path.join(system));
-        Output::of(command.env_remove("SSL_CERT_DIR"))
+        Output::of(&mut command)
     };
     assert_eq!(run("ca.pem").code, Some(0));
     run("other/ca.pem").assert_err("unknown CA");

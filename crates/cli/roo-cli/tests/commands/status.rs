@@ -11,9 +11,7 @@ use crate::support::process::{Server, cluster, configure, roo};
 use crate::support::{Fixture, Output};
 
 fn run(address: &str, words: &[&str]) -> Output {
-    let mut command = roo();
-    command.args(words).args(["--server", address]);
-    Output::of(command.env_remove("ROO_SERVERS"))
+    Output::of(roo().args(words).args(["--server", address]))
 }
 
 #[test]

@@ -24,7 +24,7 @@ use tempfile::TempDir;
 pub(crate) fn command(hosts: &str, dir: &Path, words: &[&str]) -> Command {
     let mut command = roo();
     command.args(["-s", hosts]).args(words).current_dir(dir);
-    command.env_remove("ROO_SERVERS").stdin(Stdio::null());
+    command.stdin(Stdio::null());
     command
 }
 

@@ -32,7 +32,7 @@ fn copy_once(source: &str, target: &str) -> Output {
 fn follow(source: &Fixture, target: &Fixture, options: &[&str]) -> Background {
     let mut command = roo();
     command.args(["migrate", "copy", &source.hosts, &target.hosts]);
-    command.args(options).env_remove("ROO_SERVERS");
+    command.args(options);
     let copy = Background::start(command);
     copy.await_log("Following changes");
     copy

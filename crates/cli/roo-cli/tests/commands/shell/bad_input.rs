@@ -13,7 +13,7 @@ use crate::support::{Fixture, Output, args};
 fn roo_at(hosts: &str, words: &[&str]) -> Output {
     let mut command = roo();
     command.args(["-s", hosts, "--connect-timeout", "5s"]);
-    Output::of(command.args(words).env_remove("ROO_SERVERS"))
+    Output::of(command.args(words))
 }
 
 #[test]
@@ -202,7 +202,6 @@ fn a_misspelled_server_option_does_not_select_the_default_server() {
     let output = Output::of(
         roo()
             .args(["delete", "/a"])
-            .env_remove("ROO_SERVERS")
             .env("ROO_SERVER", &fixture.hosts),
     );
     output.refused(2, "ROO_SERVERS");

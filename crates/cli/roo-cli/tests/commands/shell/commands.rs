@@ -48,7 +48,7 @@ fn servers_can_be_given_before_or_after_the_command_or_by_a_variable() {
         &["shell", "-server", hosts, "-timeout", "5000", "ls", "/"],
     ];
     for words in all {
-        let output = Output::of(roo().args(words).env_remove("ROO_SERVERS"));
+        let output = Output::of(roo().args(words));
         assert_eq!(output.code, Some(0), "{words:?} {output:?}");
         assert!(output.out.contains("zookeeper"), "{words:?} {output:?}");
     }

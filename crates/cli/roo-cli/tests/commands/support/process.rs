@@ -18,8 +18,6 @@ use super::{Background, Output};
 
 pub(crate) fn roo() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_roo"));
-    // Cargo sets this for `cargo run`, but also for tests.
-    command.env_remove("ROO_DEFAULT_COMMAND");
     // Tests run many servers at once, which would all want the same port.
     command.env("ROO_ADMIN_ENABLE_SERVER", "false");
     kill_at_exit(&mut command);
