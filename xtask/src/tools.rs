@@ -77,6 +77,20 @@ pub(crate) static C_CLIENT: Tool = Tool {
     ],
     source: Source::Debian("libzookeeper-mt-dev"),
 };
+/// For building and running the tests of ZooKeeper's C client.
+pub(crate) static C_TEST_TOOLS: Tool = Tool {
+    name: "CppUnit and Autotools",
+    check: &[
+        "sh",
+        "-c",
+        "pkg-config cppunit openssl libsasl2 && ls /usr/lib/*/sasl2/libdigestmd5.so && \
+         which g++ make autoreconf automake libtoolize ps",
+    ],
+    source: Source::Debian(
+        "g++ make autoconf automake libtool pkg-config procps libcppunit-dev libssl-dev \
+         libsasl2-dev libsasl2-modules",
+    ),
+};
 pub(crate) static OPENSSL: Tool = Tool {
     name: "openssl",
     check: &["openssl", "version"],

@@ -122,7 +122,7 @@ enum Command {
     Spec(spec::SpecArgs),
     /// Read key stores made by keytool and openssl.
     Stores,
-    /// Run the test suites of client libraries.
+    /// Run the test suite of a client library, unchanged.
     Suites(suites::SuitesArgs),
     /// Run the commands that change data or members under ClickHouse, Curator, Kafka and Solr.
     Commands(systems::commands::CommandsArgs),

@@ -2,11 +2,12 @@
 //! suites start their servers themselves, so we replace the programs that they start: with a `java`
 //! or `zkServer.sh` at the front of `PATH`, or through `tests/interop/suites/ExternalServer.java`.
 //!
-//! A test that passes with Apache ZooKeeper but not with RooKeeper is a failure, unless
-//! `tests/interop/suites/known.txt` explains it. Tests that fail with an external Apache server are
-//! ignored.
+//! Every test must pass with RooKeeper, unless `tests/interop/suites/known.txt` explains why it
+//! doesn't. If both servers are tested, the tests that don't pass with Apache's are excused, too.
 
+mod c;
 mod java;
+mod kazoo;
 mod packages;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,23 +18,27 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::scenario::Servers;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 use roo_testkit::apache;
 use roo_testkit::process::run_logged;
-use roo_testkit::servers::{Kind, roo_binary, root};
+use roo_testkit::servers::{Kind, empty_dir, output_of, roo_binary, root};
+
+use crate::clients::programs::command_line;
+use crate::network::isolate_process;
+use crate::scenario::Servers;
 
 /// Arguments of `interop suites`.
 #[derive(Args, Debug)]
 pub(crate) struct SuitesArgs {
+    /// The suite to run
+    #[arg(value_parser = PossibleValuesParser::new(SUITES.iter().map(|suite| suite.name)))]
+    suite: String,
     /// Servers to test
     #[arg(long, value_enum, default_value_t = Servers::Both)]
     server: Servers,
-    /// Run only this suite: go, kazoo, aiozk, zookeeper, curator
-    #[arg(long)]
-    only: Option<String>,
-    /// Run only Java test classes whose name contains this text
+    /// Run only the test classes whose name contains this text
     #[arg(long)]
     class: Option<String>,
 }
@@ -60,80 +65,123 @@ struct Fixture {
     class: Option<String>,
 }
 
-/// A suite's name, and the function that runs it and returns the results.
-type Suite = (&'static str, fn(&Fixture) -> Result<Verdicts>);
+struct Suite {
+    name: &'static str,
+    /// A run with fewer results has ended early, or hasn't found all tests.
+    min_tests: usize,
+    /// Only for a suite with fixed ports and paths, which therefore runs in namespaces of its own:
+    /// downloads everything to its working directory before the network is gone.
+    prepare: Option<fn(&Path) -> Result<()>>,
+    run: fn(&Fixture) -> Result<Verdicts>,
+}
 
-const SUITES: &[Suite] = &[
-    ("go", packages::go),
-    ("kazoo", packages::kazoo),
-    ("aiozk", packages::aiozk),
-    ("zookeeper", java::zookeeper),
-    ("curator", java::curator),
-];
-
-/// Tests that pass only with Apache ZooKeeper: suite, test, and reason.
-const KNOWN: &str = include_str!("../suites/known.txt");
-
-/// Runs the suites and prints the results.
-pub(crate) fn run(args: &SuitesArgs) -> Result<()> {
-    let kinds = args.server.kinds();
-    let mut failures = 0;
-    let mut table = String::from("\nsuite      server    passed  failed  skipped\n");
-    for (name, suite) in SUITES
-        .iter()
-        .filter(|(name, _)| args.only.as_deref().is_none_or(|only| only == *name))
-    {
-        let mut both = Vec::new();
-        for kind in kinds {
-            let fixture = Fixture::new(name, *kind, args.class.clone())?;
-            let verdicts = suite(&fixture).with_context(|| format!("{name} against {kind:?}"))?;
-            ensure!(!verdicts.is_empty(), "{name} against {kind:?} ran no test");
-            let count = |verdict| verdicts.values().filter(|v| **v == verdict).count();
-            table.push_str(&format!(
-                "{name:<10} {:<8} {:>7} {:>7} {:>8}\n",
-                format!("{kind:?}").to_lowercase(),
-                count(Verdict::Passed),
-                count(Verdict::Failed),
-                count(Verdict::Skipped)
-            ));
-            both.push(verdicts);
-        }
-        if let [apache, roo] = both.as_slice() {
-            failures += compare(name, apache, roo);
+impl Suite {
+    const fn new(name: &'static str, run: fn(&Fixture) -> Result<Verdicts>) -> Self {
+        Self {
+            name,
+            min_tests: 1,
+            prepare: None,
+            run,
         }
     }
-    println!("{table}");
-    ensure!(
-        failures == 0,
-        "{failures} tests pass only with Apache ZooKeeper"
-    );
+}
+
+const SUITES: &[Suite] = &[
+    Suite {
+        min_tests: 493,
+        prepare: Some(kazoo::prepare),
+        ..Suite::new("kazoo", kazoo::run)
+    },
+    Suite {
+        min_tests: 89,
+        prepare: Some(c::prepare),
+        ..Suite::new("c", c::run)
+    },
+    Suite::new("go", packages::go),
+    Suite::new("aiozk", packages::aiozk),
+    Suite::new("zookeeper", java::zookeeper),
+    Suite::new("curator", java::curator),
+];
+
+/// Tests that don't pass with RooKeeper: suite, test, and reason.
+const KNOWN: &str = include_str!("../suites/known.txt");
+
+/// Runs a suite and prints the results.
+pub(crate) fn run(args: &SuitesArgs) -> Result<()> {
+    let suite = SUITES.iter().find(|suite| suite.name == args.suite);
+    let suite = suite.context("unknown suite")?;
+    let name = suite.name;
+    let work = root().join("target/interop/suites").join(name);
+    let fixture = |kind: &Kind| Fixture::new(&work, *kind, args.class.clone());
+    let fixtures: Result<Vec<Fixture>> = args.server.kinds().iter().map(fixture).collect();
+    let fixtures = fixtures?;
+    if let Some(prepare) = suite.prepare {
+        prepare(&work)?;
+        isolate(&work.join("tmp"))?;
+    }
+    let min_tests = args.class.as_ref().map_or(suite.min_tests, |_| 1);
+    let (mut apache, mut failures) = (Verdicts::new(), 0);
+    for fixture in fixtures {
+        let (kind, logs) = (fixture.kind, fixture.bin().display());
+        let verdicts = (suite.run)(&fixture).with_context(|| format!("{name} with {kind:?}"))?;
+        let count = |verdict| verdicts.values().filter(|it| **it == verdict).count();
+        let (passed, failed) = (count(Verdict::Passed), count(Verdict::Failed));
+        let skipped = count(Verdict::Skipped);
+        println!("{kind:?}: {passed} passed, {failed} failed, {skipped} skipped; see {logs}");
+        ensure!(
+            verdicts.len() >= min_tests && passed + failed > 0,
+            "too few tests have run: expected at least {min_tests}"
+        );
+        match kind {
+            Kind::Apache | Kind::Older(_) => apache = verdicts,
+            Kind::Roo | Kind::OtherRoo(_) => failures = judge(name, &apache, &verdicts),
+        }
+    }
+    ensure!(failures == 0, "{failures} tests don't pass with RooKeeper");
     Ok(())
 }
 
-/// Prints all differences and returns how many of them aren't in the list of known ones.
-fn compare(suite: &str, apache: &Verdicts, roo: &Verdicts) -> usize {
+/// Leaves this process only a loopback interface, and the directory `tmp` in place of `/tmp`.
+fn isolate(tmp: &Path) -> Result<()> {
+    isolate_process()?;
+    output_of(&mut command_line("ip link set lo up"))?;
+    empty_dir(tmp)?;
+    let mount = |from: &Path, to: &Path| output_of(command_line("mount --rbind").args([from, to]));
+    // These must stay visible, even if they are in /tmp.
+    for dir in [root(), roo_binary().with_file_name("")] {
+        if let Ok(inner) = dir.strip_prefix("/tmp") {
+            fs::create_dir_all(tmp.join(inner))?;
+            mount(&dir, &tmp.join(inner))?;
+        }
+    }
+    mount(tmp, Path::new("/tmp")).map(drop)
+}
+
+/// Prints the tests that haven't passed with RooKeeper, and returns how many of them have no excuse.
+/// `apache` is empty if that server wasn't tested.
+fn judge(suite: &str, apache: &Verdicts, roo: &Verdicts) -> usize {
     let known: BTreeSet<&str> = KNOWN
         .lines()
         .filter_map(|line| known_test(suite, line))
         .collect();
     let mut failures = 0;
-    for (test, theirs) in apache {
-        let ours = roo.get(test).copied();
+    for test in BTreeSet::from_iter(apache.keys().chain(roo.keys())) {
         let is_known = known.contains(test.as_str());
-        match (theirs, ours) {
-            (Verdict::Passed, Some(Verdict::Passed)) if is_known => {
-                println!("{suite} {test}: holds, although it is known not to");
-            }
-            (Verdict::Passed, Some(Verdict::Passed)) | (Verdict::Skipped, _) => {}
-            (Verdict::Passed, _) if is_known => println!("{suite} {test}: known"),
-            (Verdict::Passed, _) => {
+        let remark = match (roo.get(test), apache.get(test)) {
+            (Some(Verdict::Passed), _) if is_known => "passes, although known.txt lists it",
+            (Some(Verdict::Passed), _) => continue,
+            (_, Some(Verdict::Failed | Verdict::Skipped)) => "doesn't pass with Apache either",
+            _ if is_known => "doesn't pass, as known.txt explains",
+            (ours, _) => {
                 failures += 1;
-                println!("{suite} {test}: FAILED, and holds with the genuine server");
+                match ours {
+                    Some(Verdict::Skipped) => "WAS SKIPPED",
+                    Some(_) => "FAILED",
+                    None => "DIDN'T RUN",
+                }
             }
-            (Verdict::Failed, _) => {
-                println!("{suite} {test}: does not hold with the genuine server; ours: {ours:?}");
-            }
-        }
+        };
+        println!("{test}: {remark}");
     }
     failures
 }
@@ -148,28 +196,27 @@ fn known_test<'a>(suite: &str, line: &'a str) -> Option<&'a str> {
 }
 
 impl Fixture {
-    fn new(suite: &str, kind: Kind, class: Option<String>) -> Result<Self> {
-        let work = root().join("target/interop/suites").join(suite);
+    fn new(work: &Path, kind: Kind, class: Option<String>) -> Result<Self> {
         let bin = work.join(format!("{kind:?}").to_lowercase());
         fs::create_dir_all(&bin)?;
         let serve = bin.join("serve");
-        let script = match kind {
-            Kind::Roo | Kind::OtherRoo(_) => {
-                format!("exec '{}' server \"$@\"\n", roo_binary().display())
-            }
-            Kind::Apache | Kind::Older(_) => format!(
+        let script = match kind.release() {
+            None => format!("exec '{}' server \"$@\"\n", roo_binary().display()),
+            // In FIPS mode, the default, the server refuses DIGEST-MD5.
+            Some(release) => format!(
                 "config=$1\nshift\n\
-                 exec '{}' -cp '{}' -Xmx512m -Dzookeeper.forceSync=no \
-                 -Dzookeeper.admin.enableServer=false \"$@\" \
+                 exec '{}' {} -cp '{}' -Xmx512m -Dzookeeper.forceSync=no \
+                 -Dzookeeper.admin.enableServer=false -Dzookeeper.fips-mode=false \"$@\" \
                  org.apache.zookeeper.server.quorum.QuorumPeerMain \"$config\"\n",
                 on_path("java")?.display(),
-                apache::class_path()?.display(),
+                apache::JVM_OPTIONS.join(" "),
+                apache::class_path_of(release)?.display(),
             ),
         };
         write_script(&serve, &script)?;
         Ok(Self {
             kind,
-            work,
+            work: work.to_owned(),
             serve,
             class,
         })
@@ -180,8 +227,25 @@ impl Fixture {
         self.serve.parent().unwrap_or(&self.work)
     }
 
-    /// `PATH` with our programs first.
-    fn path(&self) -> Result<OsString> {
+    /// Returns a `PATH` whose `java` starts the server under test in place of Apache's. It passes other
+    /// main classes to the real Java.
+    fn path_with_java(&self) -> Result<OsString> {
+        let script = format!(
+            r#"case "$*" in
+*.QuorumPeerMain\ * | *.ZooKeeperServerMain\ *) ;;
+*) PATH=${{PATH#*:}} exec java "$@" ;;
+esac
+for word; do
+  shift
+  case $word in
+  -Dzookeeper.*=* | -Dznode.* | -Dreadonlymode.* | -Djava.security.*) set -- "$@" "$word" ;;
+  esac
+done
+exec '{}' "$word" "$@"
+"#,
+            self.serve.display()
+        );
+        write_script(&self.bin().join("java"), &script)?;
         let old = std::env::var_os("PATH").unwrap_or_default();
         let dirs = std::iter::once(self.bin().to_path_buf()).chain(std::env::split_paths(&old));
         Ok(std::env::join_paths(dirs)?)
@@ -196,6 +260,11 @@ impl Fixture {
         }
         Ok(output)
     }
+}
+
+/// The directory with our adapters and lists of packages.
+fn sources() -> PathBuf {
+    root().join("tests/interop/suites")
 }
 
 fn write_script(path: &Path, body: &str) -> Result<()> {
@@ -226,14 +295,14 @@ mod tests {
             assert!(
                 SUITES
                     .iter()
-                    .any(|(suite, _)| known_test(suite, line).is_some()),
+                    .any(|suite| known_test(suite.name, line).is_some()),
                 "{line}"
             );
         }
     }
 
     #[test]
-    fn only_tests_that_pass_with_apache_can_fail() {
+    fn a_test_must_pass_unless_it_does_not_with_apache() {
         let verdicts = |pairs: &[(&str, Verdict)]| -> Verdicts {
             pairs
                 .iter()
@@ -251,7 +320,9 @@ mod tests {
             ("a", Verdict::Passed),
             ("b", Verdict::Failed),
             ("c", Verdict::Failed),
+            ("d", Verdict::Skipped),
         ]);
-        assert_eq!(compare("no such suite", &apache, &roo), 2);
+        assert_eq!(judge("no such suite", &apache, &roo), 2);
+        assert_eq!(judge("no such suite", &Verdicts::new(), &roo), 3);
     }
 }

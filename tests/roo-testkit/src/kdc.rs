@@ -12,7 +12,7 @@ use crate::process::Process;
 use crate::servers::{free_port, output_of};
 use crate::wait::wait_until;
 
-/// The realm of all principals.
+/// The realm of [`Kdc::start`].
 pub const REALM: &str = "EXAMPLE.COM";
 
 /// A running KDC. Dropping it kills the process.
@@ -26,18 +26,23 @@ pub struct Kdc {
 impl Kdc {
     /// Creates a realm in an empty directory and starts its KDC on a free port.
     pub fn start(directory: &Path) -> Result<Self> {
+        Self::start_realm(directory, REALM)
+    }
+
+    /// Like [`Kdc::start`], for a realm with this name.
+    pub fn start_realm(directory: &Path, realm: &str) -> Result<Self> {
         let port = free_port()?;
         fs::create_dir_all(directory)?;
         let place = directory.display();
         let client = format!(
-            "[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_realm = false\n\
+            "[libdefaults]\ndefault_realm = {realm}\ndns_lookup_realm = false\n\
              dns_lookup_kdc = false\nrdns = false\ndns_canonicalize_hostname = false\n\
-             [realms]\n{REALM} = {{\n kdc = 127.0.0.1:{port}\n}}\n\
-             [domain_realm]\nlocalhost = {REALM}\n"
+             [realms]\n{realm} = {{\n kdc = 127.0.0.1:{port}\n}}\n\
+             [domain_realm]\nlocalhost = {realm}\n"
         );
         fs::write(directory.join("krb5.conf"), client)?;
         let server = format!(
-            "[realms]\n{REALM} = {{\n database_name = {place}/principal\n\
+            "[realms]\n{realm} = {{\n database_name = {place}/principal\n\
              key_stash_file = {place}/stash\n acl_file = {place}/acl\n\
              default_principal_flags = +preauth\n\
              kdc_listen = 127.0.0.1:{port}\n kdc_tcp_listen = 127.0.0.1:{port}\n}}\n\
@@ -45,7 +50,7 @@ impl Kdc {
         );
         fs::write(directory.join("kdc.conf"), server)?;
         let mut create = command(directory, "/usr/sbin/kdb5_util");
-        output_of(create.args(["create", "-s", "-r", REALM, "-P", "master"]))?;
+        output_of(create.args(["create", "-s", "-r", realm, "-P", "master"]))?;
         let mut kdc = Self {
             directory: directory.to_owned(),
             port,
@@ -85,7 +90,7 @@ impl Kdc {
         let file = self.directory.join("commands");
         fs::write(&file, commands)?;
         let mut admin = command(&self.directory, "/usr/sbin/kadmin.local");
-        output_of(admin.args(["-r", REALM]).stdin(File::open(file)?)).map(drop)
+        output_of(admin.stdin(File::open(file)?)).map(drop)
     }
 
     /// Creates principals with random keys. Returns a keytab with all of these.

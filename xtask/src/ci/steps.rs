@@ -7,9 +7,9 @@ use anyhow::Result;
 use crate::build::{self, Features};
 use crate::release::candidate;
 use crate::tools::{
-    ACTIONLINT, BUILDAH, C_CLIENT, CHROMIUM, CLICKHOUSE, CLIPPY, CROSS_LIBRARIES, CURL, DEBHELPER,
-    GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN, MDBOOK, MINIO, NODE, OPENSSL, PACKAGING,
-    PROMETHEUS, PYTHON, RUSTFMT, Tool,
+    ACTIONLINT, BUILDAH, C_CLIENT, C_TEST_TOOLS, CHROMIUM, CLICKHOUSE, CLIPPY, CROSS_LIBRARIES,
+    CURL, DEBHELPER, GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN, MDBOOK, MINIO, NODE,
+    OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
 };
 use crate::{book, cross, release, tidy};
 
@@ -287,6 +287,17 @@ pub(super) static STEPS: &[Step] = &[
         },
     )
     .group(Group::Exclusive),
+    // These tests sleep for fixed times, instead of waiting for their servers.
+    nightly("kazoo suite", &[&PYTHON, &KERBEROS, &IPROUTE], |_| {
+        suite("kazoo")
+    })
+    .group(Group::Exclusive),
+    nightly(
+        "c suite",
+        &[&JAVA, &MAVEN, &OPENSSL, &IPROUTE, &C_TEST_TOOLS],
+        |_| suite("c"),
+    )
+    .group(Group::Exclusive),
     // Kafka and Solr keep both cores busy.
     nightly("commands", &[&JAVA, &MAVEN, &CLICKHOUSE], |_| {
         interop("commands", &[])
@@ -358,6 +369,11 @@ fn lints(tier: Tier) -> Result<()> {
 
 fn interop(kind: &str, arguments: &[&str]) -> Result<()> {
     build::run_built("interop", &[&[kind], arguments].concat(), &[])
+}
+
+/// Runs the tests that the authors of a client library wrote.
+fn suite(name: &str) -> Result<()> {
+    interop("suites", &[name, "--server", "roo"])
 }
 
 /// Variables that a developer's shell may have. The nightly run sets them, to check that

@@ -188,13 +188,16 @@ pub(crate) fn clickhouse() -> Result<Command> {
     python_script(&source, &work, "main.py")
 }
 
+/// Creates a Python environment that includes Debian's packages.
+pub(crate) const SYSTEM_VENV: [&str; 4] =
+    ["/usr/bin/python3", "-m", "venv", "--system-site-packages"];
+
 /// A Python environment with kazoo and Debian's package `python3-kerberos`.
 pub(crate) fn python_with_kerberos() -> Result<PathBuf> {
     let (source, work) = directories("kazoo")?;
     let packages = source.join("requirements.txt").display().to_string();
-    let create = ["/usr/bin/python3", "-m", "venv", "--system-site-packages"];
     environment(
-        &create,
+        &SYSTEM_VENV,
         &work.join("kerberos"),
         &["--requirement", &packages],
     )

@@ -6,13 +6,13 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Fixture, Kind, Verdict, Verdicts};
+use super::{Fixture, Kind, Verdict, Verdicts, sources};
 use roo_testkit::apache;
 use roo_testkit::servers::{empty_dir, output_of, root};
 
@@ -102,10 +102,6 @@ pub(super) fn curator(fixture: &Fixture) -> Result<Verdicts> {
         "org.apache.curator",
         CURATOR,
     )
-}
-
-fn sources() -> PathBuf {
-    root().join("tests/interop/suites")
 }
 
 fn run(

@@ -1,5 +1,4 @@
-//! The test suites of go-zookeeper/zk (from its Go module), kazoo and aiozk (from their Python
-//! packages).
+//! The test suites of go-zookeeper/zk (from its Go module) and aiozk (from its Python package).
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use roo_testkit::servers::{Server, empty_dir, free_port};
+use roo_testkit::servers::{Server, empty_dir};
 
 use super::{Fixture, Verdict, Verdicts, write_script};
 use crate::clients::programs::{command_line, environment};
@@ -87,48 +86,14 @@ fn go_verdict(line: &str) -> Option<(String, Verdict)> {
     Some((rest.split_whitespace().next()?.to_owned(), verdict))
 }
 
-/// The tests start their servers with `java ... ZOO.CFG`. The SASL and TLS tests are skipped: each
-/// would wait several minutes for a server that supports neither.
-pub(super) fn kazoo(fixture: &Fixture) -> Result<Verdicts> {
-    write_script(
-        &fixture.bin().join("java"),
-        &format!(
-            "flags=\nfor word; do\n  case \"$word\" in -Dzookeeper.*) flags=\"$flags $word\";; \
-             esac\n  config=$word\ndone\nexec '{}' \"$config\" $flags\n",
-            fixture.serve.display()
-        ),
-    )?;
-    let python = python(
-        fixture,
-        &[
-            "kazoo==2.11.0",
-            "pyjks==20.0.0",
-            "pyopenssl==23.3.0",
-            "gevent",
-            "eventlet",
-            "objgraph",
-        ],
-    )?;
-    // Each server gets its own port; the next ports are for TLS and for an ensemble.
-    let port = free_port()?;
-    let mut command = Command::new(python);
-    command
-        .args(["-m", "pytest", "-v", "--tb=short", "-p", "no:cacheprovider"])
-        .args(["--timeout=180", "--pyargs", "kazoo.tests"])
-        .args(["-k", "not SASL and not SSL"])
-        .env("PATH", fixture.path()?)
-        .env("ZOOKEEPER_VERSION", "3.9.5")
-        .env("ZOOKEEPER_CLASSPATH", "unused")
-        .env("ZOOKEEPER_CLUSTER_SIZE", "1")
-        .env("ZOOKEEPER_PORT_OFFSET", port.to_string())
-        .current_dir(&fixture.work);
-    let printed = fixture.run_program(&mut command, "kazoo", RUN_TIMEOUT)?;
-    Ok(printed.lines().filter_map(pytest_verdict).collect())
-}
-
 /// The wheel contains the tests, which need a running server.
 pub(super) fn aiozk(fixture: &Fixture) -> Result<Verdicts> {
-    let python = python(fixture, &["aiozk==0.32.0", "pytest-asyncio", "pytest-mock"])?;
+    let packages = "aiozk==0.32.0 pytest==8.4.2 pytest-timeout==2.4.0 pytest-asyncio pytest-mock";
+    let (packages, venv) = (
+        Vec::from_iter(packages.split(' ')),
+        fixture.work.join("venv"),
+    );
+    let python = environment(&["python3", "-m", "venv"], &venv, &packages)?;
     let data = fixture.bin().join("data");
     empty_dir(&data)?;
     let server = Server::start(fixture.kind, &data, &[])?;
@@ -145,24 +110,18 @@ pub(super) fn aiozk(fixture: &Fixture) -> Result<Verdicts> {
     Ok(printed.lines().filter_map(pytest_verdict).collect())
 }
 
-/// A Python environment for one suite, with pytest and these packages.
-fn python(fixture: &Fixture, packages: &[&str]) -> Result<PathBuf> {
-    let all = [&["pytest==8.4.2", "pytest-timeout==2.4.0"], packages].concat();
-    environment(&["python3", "-m", "venv"], &fixture.work.join("venv"), &all)
-}
-
 /// Parses `path/test_file.py::Class::test PASSED [ 1%]`.
-fn pytest_verdict(line: &str) -> Option<(String, Verdict)> {
+pub(super) fn pytest_verdict(line: &str) -> Option<(String, Verdict)> {
     let (test, rest) = line.split_once(' ')?;
-    let (_, test) = test.rsplit_once("/test_")?;
-    let (_, test) = test.split_once("::")?;
+    let (path, test) = test.split_once(".py::")?;
+    let file = path.rsplit('/').next()?;
     let verdict = match rest.split_whitespace().next()? {
         "PASSED" => Verdict::Passed,
         "FAILED" | "ERROR" => Verdict::Failed,
         "SKIPPED" => Verdict::Skipped,
         _ => return None,
     };
-    Some((test.to_owned(), verdict))
+    Some((format!("{file}::{test}"), verdict))
 }
 
 #[cfg(test)]
@@ -177,11 +136,11 @@ mod tests {
         assert_eq!(go_verdict("=== RUN   TestA"), None);
         assert_eq!(
             pytest_verdict("lib/kazoo/tests/test_a.py::B::test_c PASSED [  1%]"),
-            passed("B::test_c")
+            passed("test_a::B::test_c")
         );
         assert_eq!(
             pytest_verdict("lib/kazoo/tests/test_a.py::B::test_c SKIPPED (why) [  1%]"),
-            Some(("B::test_c".to_owned(), Verdict::Skipped))
+            Some(("test_a::B::test_c".to_owned(), Verdict::Skipped))
         );
         assert_eq!(pytest_verdict("collected 5 items"), None);
     }
