@@ -19,21 +19,23 @@ VARIABLES
     announced,                    \* the last zxid in any DURABLE
     others,                       \* what half of the voters, rounded down, have logged
     position,                     \* the last PROPOSAL, COMMIT, DURABLE and ACK on this link
+    isLinked,                     \* whether the follower has a link
     wire,                         \* the messages on their way to the follower
     received, logged, delivered,  \* the follower's history
+    shown,                        \* the most that it has ever delivered
     mark,                         \* the last DURABLE that it has received
     read                          \* its stage, what it must see, and what it waits for
 
 leader == <<proposed, durable, committed, announced, others>>
-follower == <<received, logged, delivered, mark>>
-vars == <<leader, position, wire, follower, read>>
+follower == <<received, logged, delivered, shown, mark>>
+vars == <<leader, position, isLinked, wire, follower, read>>
 
 At(z) == [proposal |-> z, commit |-> 0, durable |-> 0, ack |-> 0]
 Read(stage, needs, index) == [stage |-> stage, needs |-> needs, index |-> index]
 NoRead == Read("none", 0, 0)
 
 \* The last record that any client can have seen.
-Seen == Max({committed, delivered})
+Seen == Max({committed, shown})
 
 HasQuorum(z, atFollower) ==
     LET count(has, n) == IF has >= z THEN n ELSE 0
@@ -41,8 +43,8 @@ HasQuorum(z, atFollower) ==
 
 Init ==
     /\ proposed = 0 /\ durable = 0 /\ committed = 0 /\ announced = 0 /\ others = 0
-    /\ position = At(0) /\ wire = <<>>
-    /\ received = 0 /\ logged = 0 /\ delivered = 0 /\ mark = 0
+    /\ position = At(0) /\ isLinked = TRUE /\ wire = <<>>
+    /\ received = 0 /\ logged = 0 /\ delivered = 0 /\ shown = 0 /\ mark = 0
     /\ read = NoRead
 
 -----------------------------------------------------------------------------
@@ -60,16 +62,22 @@ Send(kind, z) ==
     /\ z > position[kind] /\ position' = [position EXCEPT ![kind] = z]
     /\ wire' = Append(wire, <<kind, z>>)
 
+\* The follower commits these records by itself, so their COMMIT is omitted.
+Omitted == Min({position.ack, IF Bug = "omitted on a new link" THEN announced ELSE position.durable})
+
 \* A record may wait for any time, and its COMMIT waits with it.
 Replicate ==
+    LET z == Min({position.proposal, committed}) IN
     /\ \/ Send("proposal", Min({position.proposal + 1, proposed}))
-       \/ Send("commit", Min({position.proposal, committed}))
+       \/ z > Omitted /\ Send("commit", z)
+       \/ /\ z \in position.commit + 1..Omitted
+          /\ position' = [position EXCEPT !.commit = z] /\ UNCHANGED wire
     /\ UNCHANGED <<leader, follower, read>>
 
 Announce ==
     /\ Voters = 3 \/ Bug = "two of five"
-    /\ announced' = IF Bug = "early announcement" THEN proposed ELSE durable
-    /\ Send("durable", announced')
+    /\ LET z == Min({IF Bug = "early announcement" THEN proposed ELSE durable, position.proposal})
+       IN Send("durable", z) /\ announced' = Max({announced, z})
     /\ UNCHANGED <<proposed, durable, committed, others, follower, read>>
 
 Acknowledged ==
@@ -79,32 +87,44 @@ Acknowledged ==
 -----------------------------------------------------------------------------
 (* The follower *)
 
+\* The follower delivers what it knows to be committed in the same step in which it learns that.
+Deliver(commit) ==
+    LET own == CASE Bug = "own disk only" -> logged'
+                 [] Bug = "other disk only" -> Min({received', mark'})
+                 [] OTHER -> Min({logged', mark'})
+    IN delivered' = Max({delivered, commit, own}) /\ shown' = Max({shown, delivered'})
+
 Receive ==
-    /\ wire # <<>> /\ wire' = Tail(wire)
+    /\ wire # <<>> /\ wire' = Tail(wire) /\ UNCHANGED <<leader, position, logged>>
     /\ LET kind == Head(wire)[1]  z == Head(wire)[2] IN
        /\ received' = IF kind = "proposal" THEN z ELSE received
-       /\ delivered' = IF kind = "commit" THEN Max({delivered, z}) ELSE delivered
        /\ mark' = IF kind = "durable" THEN z ELSE mark
+       /\ Deliver(IF kind = "commit" THEN z ELSE 0)
        /\ read' = IF kind = "synced" THEN Read("served", read.needs, delivered) ELSE read
-    /\ UNCHANGED <<leader, position, logged>>
 
 Log ==
     /\ logged' \in logged + 1..received
-    /\ UNCHANGED <<leader, position, wire, received, delivered, mark, read>>
+    /\ UNCHANGED <<leader, position, wire, received, mark, read>>
+    /\ Deliver(0)
 
-Deliver ==
-    /\ delivered' = CASE Bug = "own disk only" -> logged
-                      [] Bug = "other disk only" -> Min({received, mark})
-                      [] OTHER -> Min({logged, mark})
-    /\ delivered' > delivered
-    /\ UNCHANGED <<leader, position, wire, received, logged, mark, read>>
+Disconnect ==
+    /\ isLinked /\ isLinked' = FALSE
+    /\ position' = At(0) /\ wire' = <<>> /\ mark' = 0 /\ read' = NoRead
+    /\ UNCHANGED <<leader, received, logged, delivered, shown>>
 
-\* The link breaks, and the follower resumes where it is.
-Reconnect ==
-    /\ received' = IF Bug = "truncated delivery" THEN Min({received, committed}) ELSE received
-    /\ logged' = Min({logged, received'})
-    /\ position' = At(received') /\ wire' = <<>> /\ mark' = 0 /\ read' = NoRead
-    /\ UNCHANGED <<leader, delivered>>
+\* The synchronisation, from DIFF or TRUNC to UPTODATE. The follower keeps its log, or else makes it
+\* end where the leader says. It may have restarted, and so only serves what the leader has committed.
+\* What the leader has announced counts as committed, even if a proposed change needs another quorum.
+Rejoin ==
+    LET end == IF Bug = "truncated delivery" THEN committed ELSE Max({committed, announced})
+        z == Min({received', end})
+    IN
+    /\ ~isLinked /\ isLinked' = TRUE
+    /\ received' \in {received, end} /\ logged' = received'
+    /\ position' = [At(received') EXCEPT !.commit = z, !.ack = z]
+    /\ committed' = IF Bug = "raised quorum" THEN committed ELSE Max({committed, z})
+    /\ delivered' = Min({z, committed'}) /\ shown' = Max({shown, delivered'})
+    /\ UNCHANGED <<proposed, durable, announced, others, wire, mark, read>>
 
 -----------------------------------------------------------------------------
 (* Reads. In the worst case, a request reaches the leader at once. *)
@@ -130,8 +150,9 @@ Answer ==
 
 Next ==
     /\ read.stage # "served"
-    /\ \/ Advance \/ Replicate \/ Announce \/ Acknowledged
-       \/ Receive \/ Log \/ Deliver \/ Reconnect \/ Ask \/ Answer
+    /\ \/ UNCHANGED isLinked /\ (Advance \/ Log \/ Ask)
+       \/ UNCHANGED isLinked /\ isLinked /\ (Replicate \/ Announce \/ Acknowledged \/ Receive \/ Answer)
+       \/ Disconnect \/ Rejoin
 Spec == Init /\ [][Next]_vars
 
 -----------------------------------------------------------------------------
@@ -140,7 +161,7 @@ Spec == Init /\ [][Next]_vars
 \* This is the condition of Commit in Epochs.tla.
 SeenIsOnAQuorum == HasQuorum(Seen, logged)
 
-DeliveredIsKept == delivered <= received
+DeliveredIsKept == shown <= received /\ delivered = shown
 
 ReadsAreLinearizable == read.stage = "served" => read.index >= read.needs
 =============================================================================

@@ -175,7 +175,7 @@ pub(crate) fn plan(
         return Plan::Snapshot;
     }
     match window.at_or_before(last) {
-        // The learner keeps the records after `end`, which it may have committed before the leader.
+        // The learner is about to get the records after `end` again, so it needn't truncate them.
         Some(common) if common == last && learner.kind == PeerKind::RooKeeper => Plan::Diff {
             after: last.min(end),
         },

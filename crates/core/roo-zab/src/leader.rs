@@ -18,6 +18,7 @@
 //! that this server still leads.
 
 mod admission;
+mod announcements;
 mod broadcast;
 mod configured_ensembles;
 mod discovery;
@@ -44,6 +45,7 @@ use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, Recover
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
+use announcements::Announcements;
 use learner_link::{LearnerLink, LearnerStep};
 use rivals::Rivals;
 use transfer::{DiskLag, Transfer};
@@ -118,8 +120,7 @@ pub(crate) struct Leader {
     /// The number of the last round of pings. Rounds start at 1.
     ping_round: u64,
     confirmation: Confirmation,
-    /// The highest zxid in a DURABLE, also on links that have closed since.
-    pub(crate) announced: Zxid,
+    pub(crate) announced: Announcements,
     /// The previous ensemble, and the last proposal made while it was active. Proposals up to that
     /// one also need a quorum of the previous ensemble. Cleared when that proposal is committed.
     previous_ensemble: Option<(Arc<Ensemble>, Zxid)>,
@@ -150,7 +151,7 @@ impl Leader {
             ping_at: server.in_ms(server.config.heartbeat_ms),
             ping_round: 0,
             confirmation: Confirmation::default(),
-            announced: Zxid::ZERO,
+            announced: Announcements::default(),
             previous_ensemble: None,
             history_epoch: server.log.current_epoch,
             transfer: None,
@@ -623,6 +624,10 @@ impl Leader {
         } else {
             assert_eq!(server.role, Role::Looking, "serving in {stage:?}");
         }
+        assert!(
+            self.announced.highest() <= log.durable,
+            "an announced record isn't durable"
+        );
         if let Some((_, upto)) = self.previous_ensemble {
             assert!(
                 log.committed < upto && upto <= log.last(),

@@ -4,6 +4,7 @@ mod catching_up;
 mod empty_servers;
 mod failures;
 mod finding_a_leader;
+mod follower_commits;
 mod garbage;
 pub(crate) mod harness;
 mod hostile;

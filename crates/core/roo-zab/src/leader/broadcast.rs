@@ -15,7 +15,6 @@ use super::progress::CommitPoint;
 use super::{Leader, LeaderStage, LearnerLink};
 use crate::batch::Batch;
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
-use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, Proposal};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
@@ -119,18 +118,9 @@ impl Leader {
 
     /// Commits all proposals that have their quorums, in order.
     pub(crate) fn advance(&mut self, server: &mut Server, effects: &mut Vec<Effect>) -> NextRole {
-        while self.stage == LeaderStage::Broadcasting {
-            let Some(proposal) = server.log.window.after(server.log.committed).next() else {
-                break;
-            };
-            // The followers can commit without this server's disk. Without a limit, the records
-            // that wait for that disk would fill the memory.
-            let must_wait =
-                server.log.is_backlogged(&server.config) && server.log.durable < proposal.zxid;
-            if must_wait || !self.is_acknowledged(proposal.zxid, server) {
-                break;
-            }
-            let last = self.end_of_run(proposal, server).clone();
+        while self.stage == LeaderStage::Broadcasting
+            && let Some(last) = self.next_commit(server).cloned()
+        {
             self.commit(&last, server, effects);
         }
         self.trim(server);
@@ -138,30 +128,20 @@ impl Leader {
         self.leave_if_exhausted(server)
     }
 
-    /// Sends DURABLE to the followers whose acknowledgement alone would commit more. They then needn't
-    /// wait for the COMMIT, which saves their clients two trips.
-    pub(super) fn announce_durable(&mut self, server: &Server, effects: &mut Vec<Effect>) {
-        let (log, membership) = (&server.log, &server.membership);
-        let has_one_ensemble = membership.proposed.is_none() && self.previous_ensemble.is_none();
-        if self.stage != LeaderStage::Broadcasting || !has_one_ensemble || !server.announces_durable
-        {
-            return;
+    /// The last of the next proposals that can be committed together.
+    fn next_commit<'s>(&self, server: &'s Server) -> Option<&'s Proposal> {
+        let log = &server.log;
+        let first = log.window.after(log.committed).next()?;
+        let at_followers = self.committed_at_followers();
+        if first.zxid <= at_followers {
+            let uncommitted = log.window.after(log.committed);
+            return uncommitted.take_while(|it| it.zxid <= at_followers).last();
         }
-        for (&link, learner) in &mut self.learners {
-            let zxid = log.durable.min(learner.progress.sent);
-            if zxid > log.committed.max(learner.progress.announced)
-                && zxid.counter() > 0
-                && learner.is_synced_follower()
-                && learner.kind() == PeerKind::RooKeeper
-                && (membership.has_quorum(|id| id == server.me() || id == learner.peer)
-                    || server.injected_bugs.has(Bug::DurableWithoutQuorum))
-            {
-                learner.progress.announced = zxid;
-                self.announced = self.announced.max(zxid);
-                let message = Message::Durable { zxid };
-                effects.push(Effect::Send { link, message });
-            }
-        }
+        // The followers can commit without this server's disk. Without a limit, the records
+        // that wait for that disk would fill the memory.
+        let must_wait = log.is_backlogged(&server.config) && log.durable < first.zxid;
+        (!must_wait && self.is_acknowledged(first.zxid, server))
+            .then(|| self.end_of_run(first, server))
     }
 
     // Compat: C-223 in differences.md: unlike with Apache ZooKeeper, clients stay connected during

@@ -77,7 +77,8 @@ pub(super) struct LearnerLink {
     /// See [`crate::Message::FollowerInfo::is_resuming`].
     pub(super) is_resuming: bool,
     pub(super) progress: Progress,
-    /// The last zxid that the learner's ACK of NEWLEADER covers.
+    /// The last zxid that the learner has received as committed before NEWLEADER. Its ACK of NEWLEADER
+    /// covers that.
     pub(super) synced_to: Zxid,
     /// The learner has the leader's history on disk up to this zxid. It's zero until the learner is
     /// synchronised, never decreases, and never exceeds the leader's history.

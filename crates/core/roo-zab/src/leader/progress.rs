@@ -25,7 +25,7 @@ pub(super) struct Progress {
     ///
     /// Invariant: the link also tells it which of these are committed.
     pub(super) sent: Zxid,
-    /// The zxid in the last DURABLE; at most `sent`.
+    /// The zxid in the last DURABLE on this link; at most `sent`.
     pub(super) announced: Zxid,
     /// While the next records are being read from the log: the last of them.
     pub(super) reading_upto: Option<Zxid>,
@@ -184,8 +184,10 @@ impl LearnerLink {
     ) {
         let mut send = |message| effects.push(Effect::Send { link, message });
         let (log, zxid) = (&server.log, self.progress.sent.min(last.zxid));
-        // The follower commits by itself what both servers have on disk.
-        let known = log.committed.max(self.acked.min(self.progress.announced));
+        // The follower needs no COMMIT for what it has received as committed before NEWLEADER, or
+        // commits by itself.
+        let by_itself = self.acked.min(self.progress.announced);
+        let known = log.committed.max(self.synced_to).max(by_itself);
         if self.kind() == PeerKind::Apache {
             let earlier = log.window.after(known).take_while(|it| it.zxid < zxid);
             earlier.for_each(|it| send(Message::Commit { zxid: it.zxid }));

@@ -60,17 +60,18 @@ impl Leader {
         }
     }
 
-    /// The end of the history that learners receive as committed. Until the epoch is established,
-    /// that's the leader's whole history, since learners must adopt all of it. If nothing has ever
-    /// been committed, the result is the first zxid of the epoch, so that an empty learner gets a
-    /// snapshot.
-    fn sync_end(&self, server: &Server) -> Zxid {
+    /// The end of the history that the learner on `link` receives as committed. Until the epoch is
+    /// established, that's the leader's whole history, since learners must adopt all of it. Later, it
+    /// includes what has been announced to that learner. If nothing has ever been committed, the result
+    /// is the first zxid of the epoch, so that an empty learner gets a snapshot.
+    fn sync_end(&self, link: LinkId, server: &Server) -> Zxid {
         if self.stage == LeaderStage::AwaitSyncQuorum {
-            server.log.last()
-        } else if server.log.committed == Zxid::ZERO {
-            Zxid::new(self.epoch, 0)
-        } else {
-            server.log.committed
+            return server.log.last();
+        }
+        let announced = self.learners.get(&link).map(|it| self.announced.to(it));
+        match server.log.committed.max(announced.unwrap_or_default()) {
+            Zxid::ZERO => Zxid::new(self.epoch, 0),
+            end => end,
         }
     }
 
@@ -81,7 +82,7 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) {
-        let end = self.sync_end(server);
+        let end = self.sync_end(link, server);
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
@@ -145,7 +146,7 @@ impl Leader {
 
     /// Sends DIFF with the last committed zxid that the learner will have afterwards.
     fn send_diff(&self, link: LinkId, after: Zxid, server: &Server, effects: &mut Vec<Effect>) {
-        let end = self.sync_end(server);
+        let end = self.sync_end(link, server);
         let records = server.log.window.after(after).map(|record| record.zxid);
         let upto = records.take_while(|zxid| *zxid <= end).last();
         let upto = upto.unwrap_or_else(|| after.max(server.log.window.base().min(end)));
@@ -161,7 +162,7 @@ impl Leader {
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
-        let commit = CommitPoint::new(self.sync_end(server), server);
+        let commit = CommitPoint::new(self.sync_end(link, server), server);
         if let Some(plan) = self.plan_from_log(link, &history, server) {
             self.execute_plan(plan, link, server, effects);
         }
@@ -194,7 +195,7 @@ impl Leader {
     /// Continues a search of the log, if there is one. Returns the plan once the log has shown where
     /// the two histories diverge.
     fn plan_from_log(&mut self, link: LinkId, history: &History, server: &Server) -> Option<Plan> {
-        let sync_end = self.sync_end(server);
+        let sync_end = self.sync_end(link, server);
         let learner = self.learners.get_mut(&link)?;
         let LearnerStep::SearchingLog { common } = &mut learner.step else {
             return None;
@@ -253,7 +254,7 @@ impl Leader {
         server: &Server,
         effects: &mut Vec<Effect>,
     ) {
-        let commit = CommitPoint::new(self.sync_end(server), server);
+        let commit = CommitPoint::new(self.sync_end(link, server), server);
         let Some(learner) = self
             .learners
             .get_mut(&link)
@@ -285,7 +286,7 @@ impl Leader {
     fn finish_sync(&mut self, link: LinkId, server: &Server, effects: &mut Vec<Effect>) {
         let (window, commit) = (
             &server.log.window,
-            CommitPoint::new(self.sync_end(server), server),
+            CommitPoint::new(self.sync_end(link, server), server),
         );
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
@@ -298,15 +299,7 @@ impl Leader {
                 .for_each(|it| learner.send_record(link, it, commit, server, effects));
         }
         learner.progress.is_paused = is_behind;
-        // A RooKeeper learner also syncs the uncommitted records before it acknowledges NEWLEADER. That
-        // only counts if it knows the active ensemble by then.
-        let acks_all = learner.kind() == PeerKind::RooKeeper
-            && learner.announced_version == Some(server.membership.active.version);
-        learner.synced_to = match (is_behind, acks_all) {
-            (true, _) => sent,
-            (false, true) => learner.progress.sent.max(commit.zxid),
-            (false, false) => commit.zxid,
-        };
+        learner.synced_to = if is_behind { sent } else { commit.zxid };
         learner.step = LearnerStep::AwaitNewLeaderAck;
         // Compat: C-72 in differences.md: Apache's leader always announces the last proposed
         // ensemble. A reconfiguration that is proposed during the epoch isn't committed yet, but
@@ -347,7 +340,7 @@ impl Leader {
         match self.stage {
             LeaderStage::AwaitSyncQuorum => self.try_establish_epoch(server, effects),
             LeaderStage::Broadcasting => {
-                // The commits come first, because the learner may have served these records before.
+                // This commits the announced records, which the learner applies at UPTODATE.
                 let next = self.advance(server, effects);
                 effects.push(Effect::Send {
                     link,

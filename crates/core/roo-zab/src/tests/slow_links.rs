@@ -1,8 +1,7 @@
-//! Links that are slower than the writers, and commits at followers.
+//! Links that are slower than the writers.
 
 use roo_proto::ids::{ServerId, Zxid};
 
-use super::failures::ensemble_of;
 use super::harness::{World, config, ensemble};
 use crate::message::NO_VOTE;
 use crate::status::Phase;
@@ -35,7 +34,7 @@ fn with_backlog(slow: ServerId) -> (World, ServerId) {
     (world, leader)
 }
 
-fn has_closed_a_link(world: &World) -> bool {
+pub(super) fn has_closed_a_link(world: &World) -> bool {
     world.log.iter().any(|it| it.contains("closes a link"))
 }
 
@@ -152,77 +151,4 @@ fn a_learner_gets_a_snapshot_if_the_log_no_longer_reaches_back() {
     world.held_data.clear();
     world.advance(500);
     assert_eq!(world.node(OBSERVER).state.len(), 201);
-}
-
-#[test]
-fn a_follower_commits_what_it_and_the_leader_have_on_disk() {
-    for is_leader_slow in [true, false] {
-        let (mut world, [leader, a, b]) = ensemble_of();
-        world.held_acks.extend([a, b]);
-        world
-            .held_disks
-            .insert(if is_leader_slow { leader } else { a });
-        let zxid = world.propose(leader, "second").unwrap();
-        world.settle();
-        assert!(world.node(a).state_zxid < zxid);
-        world.held_disks.clear();
-        world.settle();
-        assert_eq!(world.node(a).state_zxid, zxid);
-        assert!(world.node(leader).state_zxid < zxid);
-        assert_eq!(world.zab(leader).read_index(), zxid);
-
-        // The acknowledgement is lost, and the follower must not be told to truncate.
-        world.break_links(leader, a);
-        world.held_acks.remove(&a);
-        world.log.clear();
-        world.advance(300);
-        assert_eq!(world.node(leader).state_zxid, zxid);
-        assert!(!has_closed_a_link(&world));
-    }
-}
-
-#[test]
-fn a_follower_waits_for_the_leaders_commit_if_the_two_are_no_quorum() {
-    let (mut world, [leader, others @ ..]) = ensemble_of::<5>();
-    world.held_acks.extend(others);
-    let zxid = world.propose(leader, "second").unwrap();
-    world.settle();
-    assert!(others.iter().all(|id| world.node(*id).state_zxid < zxid));
-}
-
-#[test]
-fn a_follower_that_restarts_serves_what_it_had_committed_before_its_leader() {
-    let (mut world, [leader, a, b]) = ensemble_of();
-    world.held_acks.extend([a, b]);
-    let zxid = world.propose(leader, "second").unwrap();
-    world.settle();
-    world.break_links(leader, a);
-    world.crash(a, 0);
-    world.held_acks.remove(&a);
-    world.start(a);
-    while world.zab(a).status().phase != Phase::Following {
-        world.choose(world.choices()[0]);
-    }
-    assert_eq!(world.node(a).state_zxid, zxid);
-}
-
-#[test]
-fn a_follower_that_has_applied_an_uncommitted_record_does_not_serve_it() {
-    let (mut world, [leader, a, others @ ..]) = ensemble_of::<5>();
-    let committed = world.node(leader).state_zxid;
-    world.held_disks.extend(others);
-    let zxid = world.propose(leader, "second").unwrap();
-    world.settle();
-    world.crash(a, 0);
-    // This makes the next start apply the record.
-    world.nodes.get_mut(&a).unwrap().disk.snapshot = zxid;
-    world.start(a);
-    assert_eq!(world.node(a).state_zxid, zxid);
-    world.advance(300);
-    assert_eq!(world.zab(a).status().phase, Phase::Following);
-    assert_eq!(world.node(a).state_zxid, committed);
-
-    world.held_disks.clear();
-    world.settle();
-    assert_eq!(world.node(a).state_zxid, zxid);
 }

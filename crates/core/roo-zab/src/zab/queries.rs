@@ -43,7 +43,7 @@ impl Zab {
         self.server
             .log
             .committed
-            .max(leader.map_or(Zxid::ZERO, |it| it.announced))
+            .max(leader.map_or(Zxid::ZERO, |it| it.announced.highest()))
     }
 
     /// The settings.
