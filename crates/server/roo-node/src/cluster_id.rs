@@ -31,7 +31,7 @@ use roo_store::meta::{Meta, MetaFile};
 use roo_zab::Zab;
 use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::event::EpochKind;
-use roo_zab::message::PeerState;
+use roo_zab::message::{LinkId, PeerState};
 
 use crate::config::NodeConfig;
 use crate::error::FatalError;
@@ -120,11 +120,10 @@ struct ClusterIds {
     /// The id that each peer reported when this server last connected to it; `None` if its software
     /// has no cluster ids.
     others: BTreeMap<ServerId, Option<ClusterId>>,
-    /// The leader to which this server last connected.
-    leader: Option<ServerId>,
-    /// The first id that `leader` has reported since this server connected. Later ids are ignored:
-    /// the leader may have restarted with an empty directory, while this server is still processing
-    /// the history that it sent before.
+    /// The last link that this server has opened to a leader.
+    leader_link: Option<LinkId>,
+    /// The id in the handshake of `leader_link`. Any other connection to the leader may have reached an
+    /// earlier or a later process, with another id than the history that this link carries.
     leader_id: Option<ClusterId>,
 }
 
@@ -146,7 +145,7 @@ impl ClusterIdTracker {
             ids: Mutex::new(ClusterIds {
                 own,
                 others: BTreeMap::new(),
-                leader: None,
+                leader_link: None,
                 leader_id: None,
             }),
             file,
@@ -204,19 +203,20 @@ impl ClusterIdTracker {
     }
 
     /// Records a peer's cluster id. Returns an event for Zab if the peer's history began independently
-    /// of this server's.
+    /// of this server's. `link` is set for a link's data connection.
     ///
     /// # Errors
     /// If a majority of the voters has a different settled id than this server.
     pub fn on_handshake(
         &self,
         peer: ServerId,
+        link: Option<LinkId>,
         peer_id: Option<ClusterId>,
         ensemble: &Ensemble,
     ) -> Result<Option<roo_zab::Event>, FatalError> {
         let mut ids = self.ids.lock();
         ids.others.insert(peer, peer_id);
-        if ids.leader == Some(peer) {
+        if link.is_some() && link == ids.leader_link {
             ids.leader_id = ids.leader_id.or(peer_id);
         }
         match majority_id(&ids.others, ensemble) {
@@ -232,11 +232,11 @@ impl ClusterIdTracker {
         }
     }
 
-    /// Notes which leader this server contacts. Call it before the effect is executed.
+    /// Notes the link on which this server contacts a leader. Call it before the effect is executed.
     pub fn on_link_effect(&self, effect: &LinkEffect) {
-        if let LinkEffect::Open { to, .. } = *effect {
+        if let LinkEffect::Open { link, .. } = *effect {
             let mut ids = self.ids.lock();
-            (ids.leader, ids.leader_id) = (Some(to), None);
+            (ids.leader_link, ids.leader_id) = (Some(link), None);
         }
     }
 

@@ -45,8 +45,15 @@ pub trait PeerEvents: Send + Sync {
 
     /// Reports the cluster id of a peer that this server has dialled, and whether it runs RooKeeper
     /// or Apache ZooKeeper, which sends no cluster id. Called before any other event of the new
-    /// stream or link, even if the peer is refused.
-    fn on_handshake(&self, _peer: ServerId, _cluster_id: Option<ClusterId>, _kind: PeerKind) {}
+    /// stream or link, even if the peer is refused. `link` is set for a link's data connection.
+    fn on_handshake(
+        &self,
+        _peer: ServerId,
+        _link: Option<LinkId>,
+        _cluster_id: Option<ClusterId>,
+        _kind: PeerKind,
+    ) {
+    }
 
     /// Reports the client ports of an authenticated peer that this server has dialled.
     fn on_client_ports(&self, _peer: ServerId, _ports: ClientPortNumbers) {}

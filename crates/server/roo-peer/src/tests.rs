@@ -95,7 +95,13 @@ impl PeerEvents for Inbox {
         *self.receiving.lock() += 1;
     }
 
-    fn on_handshake(&self, peer: ServerId, history: Option<ClusterId>, _: PeerKind) {
+    fn on_handshake(
+        &self,
+        peer: ServerId,
+        _: Option<LinkId>,
+        history: Option<ClusterId>,
+        _: PeerKind,
+    ) {
         self.histories.lock().insert(peer, history);
     }
 }

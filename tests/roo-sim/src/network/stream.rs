@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use roo_proto::recovery::ClusterId;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader};
 use roo_zab::Message;
 
@@ -48,8 +49,8 @@ impl StreamId {
 /// What travels in a stream.
 #[derive(Clone, Debug)]
 pub enum Packet {
-    /// The other side has accepted.
-    Opened,
+    /// The other side has accepted, and had this cluster id.
+    Opened(Option<ClusterId>),
     Data(PeerMessage),
     /// Bytes of Apache's packets.
     Apache(Vec<u8>),

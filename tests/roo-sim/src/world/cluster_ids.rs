@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use roo_node::cluster_id::ClusterIdTracker;
+use roo_proto::recovery::ClusterId;
 use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
+use roo_zab::message::LinkId;
 use roo_zab::{Effect, Zab};
 
 use super::World;
@@ -18,19 +20,29 @@ impl World {
         process.storage.host.cluster_id.as_ref().zip(process.zab())
     }
 
+    /// The cluster id that a running member sends in its handshakes.
+    pub(super) fn cluster_id_of(&self, server: usize) -> Option<ClusterId> {
+        self.tracker(server).map(|(tracker, _)| tracker.own())
+    }
+
     /// Tells a server the cluster id of a peer to which it has connected.
-    pub(super) fn handshake(&mut self, server: usize, peer: usize) {
-        let (Some((ours, zab)), Some((theirs, _))) = (self.tracker(server), self.tracker(peer))
-        else {
+    pub(super) fn handshake(
+        &mut self,
+        server: usize,
+        peer: usize,
+        link: Option<LinkId>,
+        theirs: Option<ClusterId>,
+    ) {
+        let (Some((ours, zab)), Some(theirs)) = (self.tracker(server), theirs) else {
             return;
         };
         // Apache's packets have no cluster id.
-        let theirs = (self.options.apache_links == 0).then(|| theirs.own());
+        let theirs = (self.options.apache_links == 0).then_some(theirs);
         if theirs.is_some_and(|it| it.conflicts_with(ours.own())) {
             let what = format!("servers {} and {} refuse each other", server + 1, peer + 1);
             return self.break_rule("cluster id", what);
         }
-        match ours.on_handshake(self.servers[peer].id, theirs, zab.recorded_ensemble()) {
+        match ours.on_handshake(self.servers[peer].id, link, theirs, zab.recorded_ensemble()) {
             Ok(None) => {}
             Ok(Some(event)) => self.give(server, event),
             Err(error) => self.exit(server, &error),

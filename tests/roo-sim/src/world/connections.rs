@@ -113,8 +113,8 @@ impl World {
         }
         match packet {
             None => {}
-            Some(Packet::Opened) => {
-                self.handshake(end.server, other);
+            Some(Packet::Opened(cluster_id)) => {
+                self.handshake(end.server, other, Some(end.id), cluster_id);
                 self.give(end.server, Event::LinkOpened { link: end.id });
             }
             Some(Packet::Closed) => self.end_connection(id),

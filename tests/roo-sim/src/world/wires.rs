@@ -37,7 +37,7 @@ impl World {
     pub(super) fn on_way(&mut self, at: usize, to: usize, open: bool) {
         let (peer, connect_ms) = (self.servers[to].id, self.options.delay_max_us / 500);
         if open {
-            self.handshake(at, to);
+            self.handshake(at, to, None, self.cluster_id_of(to));
             return self.give(at, Event::Reachable { peer, connect_ms });
         }
         self.give(at, Event::Unreachable { peer });
@@ -156,7 +156,7 @@ impl World {
             id,
         };
         self.network.accept(number, end);
-        self.push(number, 0, Packet::Opened);
+        self.push(number, 0, Packet::Opened(self.cluster_id_of(target)));
         let peer = self.servers[dialler.server].id;
         self.give(target, Event::LinkAccepted { link: id, peer });
     }

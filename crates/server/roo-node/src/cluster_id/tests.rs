@@ -208,9 +208,11 @@ fn an_empty_member_of_a_clone_learns_where_its_original_keeps_backups() {
         "/d".into(),
     );
     tracker.start_empty(true, 5);
-    let (link, to) = (roo_zab::message::LinkId(2), ServerId(2));
+    let (link, to) = (LinkId(2), ServerId(2));
     tracker.on_link_effect(&LinkEffect::Open { link, to });
-    tracker.on_handshake(to, Some(clone), &ensemble(3)).unwrap();
+    tracker
+        .on_handshake(to, Some(link), Some(clone), &ensemble(3))
+        .unwrap();
     tracker.adopt_leader_id();
     tracker.save().unwrap();
     let written = Meta::read(disk.as_ref(), Path::new("/d")).unwrap().unwrap();
@@ -229,12 +231,31 @@ fn a_member_regains_the_backup_only_under_a_leader_of_the_original_ensemble() {
         };
         let file = MetaFile::new(&disk, Path::new("/d"), meta);
         let tracker = ClusterIdTracker::new(Arc::new(file), "/d".into());
-        let (link, to) = (roo_zab::message::LinkId(2), ServerId(2));
+        let (link, to) = (LinkId(2), ServerId(2));
         tracker.on_link_effect(&LinkEffect::Open { link, to });
         tracker
-            .on_handshake(to, Some(leader), &ensemble(3))
+            .on_handshake(to, Some(link), Some(leader), &ensemble(3))
             .unwrap();
         tracker.adopt_leader_id();
         assert_eq!(tracker.own().original_backup, expected);
     }
+}
+
+/// An empty leader chooses a new id at each start, and may restart while a learner dials it.
+#[test]
+fn a_learner_adopts_the_id_of_the_process_that_its_link_has_reached() {
+    let (disk, meta) = found();
+    let own = meta.cluster.id;
+    let file = MetaFile::new(&disk, Path::new("/d"), meta);
+    let tracker = ClusterIdTracker::new(Arc::new(file), "/d".into());
+    let (link, to) = (LinkId(4), ServerId(2));
+    tracker.on_link_effect(&LinkEffect::Open { link, to });
+    for (link, id) in [(None, 5), (Some(LinkId(2)), 6), (Some(link), 7), (None, 8)] {
+        let theirs = Some(ClusterId { id, ..own });
+        tracker
+            .on_handshake(to, link, theirs, &ensemble(3))
+            .unwrap();
+    }
+    tracker.adopt_leader_id();
+    assert_eq!(tracker.id(), 7);
 }

@@ -41,7 +41,7 @@ pub(crate) async fn dial(shared: &Arc<Shared>, link: &Link) {
             .map_err(DialError::Unreachable)?;
         shared
             .events
-            .on_handshake(link.peer, None, PeerKind::Apache);
+            .on_handshake(link.peer, Some(link.id), None, PeerKind::Apache);
         Ok(opened)
     };
     let Some((via, (stream, received))) = open_link(shared, link, open).await else {

@@ -107,9 +107,9 @@ async fn open(
     // Can't fail: the new channel has room.
     let _ = steps.try_send(GateStep::Send(Box::new(encode::hello(&hello))));
     let errors = PrefaceErrors::default();
+    let data_link = link.filter(|_| purpose == Purpose::Follow);
     let open_stream = async {
         let (mut stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
-        let data_link = link.filter(|_| purpose == Purpose::Follow);
         let mut reporter = shared.registry.reporter(data_link);
         let idle = shared.parameters.idle_timer();
         start_monitor(&mut stream, idle, move |bytes| reporter.on_bytes(bytes));
@@ -127,7 +127,7 @@ async fn open(
     let reply = match timeout(shared.parameters.handshake_timeout, open_stream).await {
         Ok(Ok(mut reply)) => {
             let (has_secret, tls) = (reply.exchange.is_some(), reply.tls.take());
-            check_reply(shared, to, &endpoint, tls.is_some(), reply)
+            check_reply(shared, (to, data_link), &endpoint, tls.is_some(), reply)
                 .inspect(|_| end_when_refused(shared, to, has_secret, tls, ended))
         }
         Ok(Err(error)) => Err(classify_error(
@@ -349,7 +349,7 @@ impl Service<http::Request<Body>> for Channel {
 /// Checks the peer's answer; the peer has checked our Hello in the same way.
 fn check_reply(
     shared: &Arc<Shared>,
-    to: ServerId,
+    (to, link): (ServerId, Option<LinkId>),
     endpoint: &str,
     used_tls: bool,
     HelloReply {
@@ -384,7 +384,7 @@ fn check_reply(
     if trust.is_ok() && their_hello.from == to && their_hello.major == MAJOR {
         shared
             .events
-            .on_handshake(to, their_hello.cluster_id, PeerKind::RooKeeper);
+            .on_handshake(to, link, their_hello.cluster_id, PeerKind::RooKeeper);
         shared.events.on_client_ports(to, their_hello.client_ports);
     }
     let local = shared.local.lock().clone();

@@ -20,6 +20,7 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_telemetry::audit::AuditLog;
 use roo_zab::PeerKind;
+use roo_zab::message::LinkId;
 
 use super::forced_recovery::messages::Answer;
 use super::forced_recovery::{SUMMARY, receive};
@@ -136,7 +137,13 @@ struct PeerKinds(Mutex<BTreeMap<ServerId, PeerKind>>);
 impl PeerEvents for PeerKinds {
     fn deliver(&self, _event: PeerEvent) {}
 
-    fn on_handshake(&self, peer: ServerId, _cluster_id: Option<ClusterId>, kind: PeerKind) {
+    fn on_handshake(
+        &self,
+        peer: ServerId,
+        _: Option<LinkId>,
+        _: Option<ClusterId>,
+        kind: PeerKind,
+    ) {
         self.0.lock().insert(peer, kind);
     }
 }

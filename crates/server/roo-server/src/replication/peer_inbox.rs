@@ -216,10 +216,19 @@ impl PeerEvents for PeerInbox {
         self.shared.inbox.push(Input::Event(event));
     }
 
-    fn on_handshake(&self, peer: ServerId, cluster_id: Option<ClusterId>, kind: PeerKind) {
+    fn on_handshake(
+        &self,
+        peer: ServerId,
+        link: Option<LinkId>,
+        cluster_id: Option<ClusterId>,
+        kind: PeerKind,
+    ) {
         let view = &self.shared.ensemble;
         let ensemble = Arc::clone(&view.active.lock());
-        let event = or_abort(view.cluster_id.on_handshake(peer, cluster_id, &ensemble));
+        let event = or_abort(
+            view.cluster_id
+                .on_handshake(peer, link, cluster_id, &ensemble),
+        );
         view.kinds.lock().insert(peer, kind);
         if let Some(event) = event {
             self.shared.inbox.push(Input::Event(Event::Zab(event)));
