@@ -127,11 +127,15 @@ struct ClusterIds {
     leader_id: Option<ClusterId>,
 }
 
+/// Whether a history has only this id. Any other id proves nothing: servers that are migrated from one
+/// Apache ensemble each choose their own for the same data.
+const fn is_unique(id: ClusterId) -> bool {
+    id.is_settled || id.is_original
+}
+
 impl ClusterIds {
-    /// Whether the ids prove that `peer` has another history. Different ids alone don't: servers
-    /// that are migrated from one Apache ensemble each choose their own id for the same data.
+    /// Whether the ids prove that `peer` has another history.
     fn is_unrelated(&self, peer: ServerId) -> bool {
-        let is_unique = |it: ClusterId| it.is_settled || it.is_original;
         let theirs = self.others.get(&peer).copied().flatten();
         is_unique(self.own) && theirs.is_some_and(|it| is_unique(it) && it.id != self.own.id)
     }
@@ -278,15 +282,26 @@ impl ClusterIdTracker {
             is_original: false,
             ..ids.own
         });
-        if !ids.own.is_settled || theirs.id != ids.own.id {
+        let is_same = theirs.id == ids.own.id;
+        // A settled id is final for its history. Otherwise the followers of a leader that has just been
+        // migrated could settle on its new id, and refuse the members that were absent.
+        if !ids.own.is_settled || (!is_same && is_unique(theirs)) {
             self.set_own_id(&mut ids, theirs);
-        } else if theirs.original_backup.is_none() {
+        } else if is_same && theirs.original_backup.is_none() {
             // The leader belongs to the original ensemble, so this server isn't a clone after all.
             let own = ClusterId {
                 original_backup: None,
                 ..ids.own
             };
             self.set_own_id(&mut ids, own);
+        }
+    }
+
+    /// Notes that this server has given up its history for the leader's. If the leader has another id,
+    /// this server then adopts it, or its own would spread to a history that it doesn't identify.
+    pub(crate) fn leave_history(&self) {
+        if self.has_foreign_leader() {
+            self.ids.lock().own.is_settled = false;
         }
     }
 
@@ -426,4 +441,4 @@ pub fn purge_exempt_upto(meta: &Meta, is_configured: bool, now: WallTime) -> Opt
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -76,6 +76,15 @@ fn ensemble(count: usize) -> Ensemble {
     }
 }
 
+/// Lets a server open a link to a leader that has the given id.
+pub(crate) fn follow(tracker: &ClusterIdTracker, leader: ClusterId) {
+    let (link, to) = (LinkId(2), ServerId(2));
+    tracker.on_link_effect(&LinkEffect::Open { link, to });
+    tracker
+        .on_handshake(to, Some(link), Some(leader), &ensemble(3))
+        .unwrap();
+}
+
 /// The parts of a server that matter for its cluster id.
 #[derive(Clone, Debug)]
 struct Server {
@@ -208,11 +217,7 @@ fn an_empty_member_of_a_clone_learns_where_its_original_keeps_backups() {
         "/d".into(),
     );
     tracker.start_empty(true, 5);
-    let (link, to) = (LinkId(2), ServerId(2));
-    tracker.on_link_effect(&LinkEffect::Open { link, to });
-    tracker
-        .on_handshake(to, Some(link), Some(clone), &ensemble(3))
-        .unwrap();
+    follow(&tracker, clone);
     tracker.adopt_leader_id();
     tracker.save().unwrap();
     let written = Meta::read(disk.as_ref(), Path::new("/d")).unwrap().unwrap();
@@ -231,11 +236,7 @@ fn a_member_regains_the_backup_only_under_a_leader_of_the_original_ensemble() {
         };
         let file = MetaFile::new(&disk, Path::new("/d"), meta);
         let tracker = ClusterIdTracker::new(Arc::new(file), "/d".into());
-        let (link, to) = (LinkId(2), ServerId(2));
-        tracker.on_link_effect(&LinkEffect::Open { link, to });
-        tracker
-            .on_handshake(to, Some(link), Some(leader), &ensemble(3))
-            .unwrap();
+        follow(&tracker, leader);
         tracker.adopt_leader_id();
         assert_eq!(tracker.own().original_backup, expected);
     }
@@ -258,4 +259,26 @@ fn a_learner_adopts_the_id_of_the_process_that_its_link_has_reached() {
     }
     tracker.adopt_leader_id();
     assert_eq!(tracker.id(), 7);
+}
+
+/// A server that Apache ZooKeeper has synchronised gets a new id at its first start, and may win an
+/// election at once. If its followers adopted that id, they could settle on it, and refuse the others.
+#[test]
+fn a_settled_id_only_gives_way_to_one_that_identifies_another_history() {
+    for is_original in [false, true] {
+        let (disk, mut meta) = found();
+        meta.cluster.id.is_settled = true;
+        let own = meta.cluster.id;
+        let leader = ClusterId {
+            id: own.id + 1,
+            is_settled: false,
+            is_original,
+            original_backup: None,
+        };
+        let file = MetaFile::new(&disk, Path::new("/d"), meta);
+        let tracker = ClusterIdTracker::new(Arc::new(file), "/d".into());
+        follow(&tracker, leader);
+        tracker.adopt_leader_id();
+        assert_eq!(tracker.own(), if is_original { leader } else { own });
+    }
 }

@@ -155,6 +155,7 @@ impl StorageWorker {
         self.store.stage_lineage(lineage);
         if let Some(after) = lost_after {
             self.store.leave_timeline(after, &mut replaced)?;
+            cluster_id.leave_history();
             log_lost_writes(disk, dir);
         }
         if self.store.last() == Zxid::ZERO {
@@ -186,7 +187,7 @@ impl StorageWorker {
     }
 
     /// Decides where to keep the files that the leader's history, which ends at `upto`, replaces.
-    /// They aren't kept if they are empty. Fails if the leader's history belongs to another cluster.
+    /// They aren't kept if they are empty. Fails if they may belong to another cluster than the leader's.
     fn replaced_files(
         &self,
         upto: Zxid,
@@ -197,13 +198,13 @@ impl StorageWorker {
         let last_logged = store.last();
         let cluster_id = &self.cluster_id;
         let drops_data = last_logged > upto || reason != Reason::Cut;
-        // If the ensemble has lost this server's writes, the server follows it anyway. That doesn't
-        // apply to data from a standalone server (epoch 0), which the ensemble never had.
-        let is_lost_by_ensemble = reason == Reason::Lost && last_logged.epoch() > 0;
-        if cluster_id.has_foreign_leader()
-            && last_logged > Zxid::ZERO
-            && drops_data
-            && !is_lost_by_ensemble
+        // A member follows its ensemble even if that has lost its writes, or if the leader has just been
+        // migrated and has a new id. But data of epoch 0 has never been the ensemble's, and data from a
+        // copy or from a standalone server may not be.
+        let cause = store.health().recovering.map(|it| it.cause);
+        let may_be_foreign = matches!(cause, Some(Cause::Outdated | Cause::Copy));
+        let is_members = last_logged.epoch() > 0 && (reason == Reason::Lost || !may_be_foreign);
+        if cluster_id.has_foreign_leader() && last_logged > Zxid::ZERO && drops_data && !is_members
         {
             return Err(cluster_id.other_history_error("the leader has a different history"));
         }

@@ -2,6 +2,7 @@ use std::io::ErrorKind;
 
 use roo_proto::ids::{ServerId, WallTime};
 use roo_proto::jute::{self, DecodeError};
+use roo_proto::recovery::{ClusterId, Recovering};
 use roo_replica::durable_log::DurableLog;
 use roo_store::disk::Disk;
 use roo_store::file_name::{Compression, SnapshotFile};
@@ -10,6 +11,7 @@ use roo_store::recovery::Loader;
 use roo_store::sim_disk::{Crash, SimDisk};
 
 use super::*;
+use crate::cluster_id::tests::follow;
 use crate::config::{MemberConfig, NodeConfig};
 use crate::start::{Environment, LoadedNode, Node, OnDamage, Startup, TreeSummary, open_dir};
 use crate::worker::BoxedError;
@@ -175,5 +177,59 @@ fn a_reconfiguration_that_only_a_snapshot_reveals_survives_a_crash() {
             proposed.map(|it| it.version),
             is_new.then_some(Zxid::new(1, counter).0)
         );
+    }
+}
+
+/// Gives a server with the settled id 7 a history up to `last`. It then gets the snapshot of a leader
+/// that has just come from Apache ZooKeeper, and so has the new id 8. Returns the server's id afterwards,
+/// or `None` if it stops.
+fn follow_migrated_leader(last: Zxid, cause: Option<Cause>, ancestry: Ancestry) -> Option<u64> {
+    let (node, mut worker) = start(&SimDisk::new());
+    let install = |worker: &mut StorageWorker, zxid| {
+        worker.install(LinkId(2), zxid, snapshot(&[]), &mut Stateless)
+    };
+    let id = |id, is_settled| ClusterId {
+        id,
+        is_settled,
+        is_original: false,
+        original_backup: None,
+    };
+    follow(&node.cluster_id, id(7, true));
+    install(&mut worker, last).unwrap();
+    if let Some(cause) = cause {
+        let recovering = Recovering {
+            cause,
+            ..Recovering::EMPTY
+        };
+        let store = worker.store();
+        store.begin_recovery(recovering, "", WallTime(1)).unwrap();
+    }
+    follow(&node.cluster_id, id(8, false));
+    worker.expected_snapshot.1 = ancestry;
+    install(&mut worker, Zxid::new(2, 1)).ok()?;
+    node.cluster_id.adopt_leader_id();
+    Some(node.cluster_id.id())
+}
+
+#[test]
+fn a_member_follows_a_leader_that_has_just_been_migrated() {
+    let last = Zxid::new(1, 5);
+    assert_eq!(
+        follow_migrated_leader(last, None, Ancestry::Unknown),
+        Some(7)
+    );
+    let diverged = Ancestry::Diverged { after: Zxid::ZERO };
+    assert_eq!(follow_migrated_leader(last, None, diverged), Some(8));
+}
+
+#[test]
+fn data_that_may_be_another_clusters_is_kept_from_a_leader_with_another_id() {
+    for (epoch, cause) in [
+        (0, None),
+        (1, Some(Cause::Outdated)),
+        (1, Some(Cause::Copy)),
+    ] {
+        let last = Zxid::new(epoch, 5);
+        assert_eq!(follow_migrated_leader(last, cause, Ancestry::Unknown), None);
     }
 }
