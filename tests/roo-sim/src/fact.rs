@@ -88,6 +88,12 @@ pub enum Fact {
         epoch: u32,
         entry: Entry,
     },
+    /// A server that doesn't serve yet has applied another transaction, and may reply to its client.
+    AppliedEarly {
+        server: ServerId,
+        /// Its state.
+        history: Vec<Entry>,
+    },
     /// The whole log of a server that serves in an epoch.
     LogIs {
         server: ServerId,

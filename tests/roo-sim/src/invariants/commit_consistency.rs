@@ -27,11 +27,13 @@ impl CommitConsistency {
                 server, history, ..
             } => self.serving(*server, history),
             Fact::Delivered { server, entry, .. } => self.deliver(*server, *entry),
+            Fact::AppliedEarly { server, history } => self.extend(*server, history),
             _ => Ok(()),
         }
     }
 
-    fn serving(&mut self, server: ServerId, history: &[Entry]) -> Result<(), String> {
+    /// Takes a server's state as committed. Every other server must agree with that from now on.
+    fn extend(&mut self, server: ServerId, history: &[Entry]) -> Result<(), String> {
         if let Some(at) = fork(history, &self.committed) {
             return Err(format!(
                 "server {} has {:?} where {:?} is committed",
@@ -41,6 +43,11 @@ impl CommitConsistency {
         if let Some(new) = history.get(self.committed.len()..) {
             self.committed.extend_from_slice(new);
         }
+        Ok(())
+    }
+
+    fn serving(&mut self, server: ServerId, history: &[Entry]) -> Result<(), String> {
+        self.extend(server, history)?;
         let (now, most) = self.lengths.entry(server).or_default();
         if history.len() < *most {
             return Err(format!(
@@ -89,6 +96,17 @@ mod tests {
         assert!(invariant.clone().observe(&serving(2, 1, &[A, C])).is_err());
         invariant.observe(&serving(2, 1, &[A])).unwrap();
         assert!(invariant.observe(&delivered(2, C)).is_err());
+    }
+
+    #[test]
+    fn what_a_server_applies_before_it_serves_counts_as_committed() {
+        let mut invariant = CommitConsistency::default();
+        let (server, history) = (ServerId(1), vec![A, B]);
+        invariant
+            .observe(&Fact::AppliedEarly { server, history })
+            .unwrap();
+        assert_eq!(invariant.committed(), [A, B]);
+        assert!(invariant.observe(&serving(2, 1, &[A, C])).is_err());
     }
 
     #[test]

@@ -132,17 +132,8 @@ impl World {
         self.steps.extend(self.servers[server].take_steps());
         self.note_leader(server, &acts);
         self.note_ensembles(server);
-        // Replies to requests that a server has kept precede its new role, from which the checks learn
-        // that these requests are committed.
-        let reply = acts
-            .iter()
-            .position(|it| matches!(it, Action::ToClient(..)));
-        let role = acts.iter().rposition(|it| matches!(it, Action::Role(_)));
-        let is_between = |at| reply.is_some_and(|it| it < at) && role.is_some_and(|it| at <= it);
-        for (at, act) in acts.into_iter().enumerate() {
-            if let Some(left) = &mut self.servers[server].crash_in
-                && !is_between(at)
-            {
+        for act in acts {
+            if let Some(left) = &mut self.servers[server].crash_in {
                 if *left == 0 {
                     self.crash(server);
                     break;
@@ -429,7 +420,16 @@ impl World {
                 entry,
             });
             self.tell_oracle();
-        } else if self.is_synchronising(server) {
+            return;
+        }
+        // A server replies to the requests that it has kept as it applies them, before its new role
+        // begins. If the leader's commit has paused, it may be the first to apply them.
+        if process.applied.len() > self.invariants.commit_consistency.committed().len() {
+            let (server, history) = (process.id, process.applied.clone());
+            self.observe(&Fact::AppliedEarly { server, history });
+            self.tell_oracle();
+        }
+        if self.is_synchronising(server) {
             self.counts.reach("delivery during synchronisation");
         }
     }
