@@ -306,7 +306,12 @@ impl World {
         if let Some(newest) = logs.last().filter(|_| self.rng.chance(250)) {
             files.retain(|(path, _)| *path == newest.path);
         }
-        (!files.is_empty()).then(|| files.swap_remove(self.rng.index(files.len())))
+        let file = (!files.is_empty()).then(|| files.swap_remove(self.rng.index(files.len())))?;
+        // A power failure could otherwise undo the file's rename, and turn it into a staged file.
+        if let Some(dir) = file.0.parent().filter(|_| is_metadata(&file.0)) {
+            self.servers[server].storage.host.disk.write_back_names(dir);
+        }
+        Some(file)
     }
 
     fn note_damage(&mut self, server: usize, damage: Damage, path: &Path) {
