@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::options::Options;
 use crate::rng::Rng;
-use crate::run::{Verdict, judge};
+use crate::run::{Verdict, end_if_waiting_for_operator, judge};
 use crate::users::UserFaults;
 use crate::world::World;
 
@@ -142,13 +142,13 @@ fn storm_and_calm(world: &mut World, shared: &Shared) {
                 true => "last change",
                 false => "liveness of users",
             };
+            end_if_waiting_for_operator(world, &[]);
             world.break_rule(rule, what);
         }
     }
     // The nodes of dead users disappear with their sessions; nobody had to wait for all of them.
     let end = world.now + world.options.tick_ms * 15 * 4 * 1000;
-    while world.violation.is_none() && world.now < end && Ledger::leftover(&world.oracle).is_some()
-    {
+    while !world.has_ended() && world.now < end && Ledger::leftover(&world.oracle).is_some() {
         let next = world.now + 20_000;
         world.run_until(next);
     }

@@ -171,15 +171,19 @@ fn await_service(world: &mut World, broken: &[usize], is_quorum_enough: bool) {
     }
 }
 
-/// Ends a run whose servers don't serve. That is a violation, unless faults have left no quorum of
-/// servers that trust their files: the ensemble may then wait for an operator.
+/// Ends a run whose servers don't serve.
 fn time_out(world: &mut World, broken: &[usize], bound_ms: u64) {
+    end_if_waiting_for_operator(world, broken);
+    let what = format!("{}; broken: {broken:?}", describe(world, bound_ms));
+    world.break_rule("liveness", what);
+}
+
+/// Ends a run without a violation if faults have left no quorum of servers that trust their files.
+pub(crate) fn end_if_waiting_for_operator(world: &mut World, broken: &[usize]) {
     if waits_for_operator(world, broken) {
         world.counts.reach("waits for an operator");
         world.is_beyond_model = true;
     }
-    let what = format!("{}; broken: {broken:?}", describe(world, bound_ms));
-    world.break_rule("liveness", what);
 }
 
 fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
