@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
@@ -18,7 +18,8 @@ use roo_sim::{forced_recovery, lost_majority, members, operator, recipes};
 /// Runs seeds of the simulator
 #[derive(Parser)]
 struct Arguments {
-    /// Number of seeds [default: 1 with --seed, 10000 with --injected-bugs, otherwise 100]
+    /// Number of seeds [default: no limit with --minutes, 1 with --seed, 10000 with --injected-bugs,
+    /// otherwise 100]
     #[arg(long)]
     seeds: Option<u64>,
     /// First seed [default: random, and printed]
@@ -26,7 +27,7 @@ struct Arguments {
     seed: Option<u64>,
     /// Stop after this time
     #[arg(long)]
-    minutes: Option<u64>,
+    minutes: Option<f64>,
     /// Number of threads, each running whole seeds [default: one per core]
     #[arg(long)]
     jobs: Option<usize>,
@@ -91,8 +92,11 @@ struct Arguments {
 
 impl Arguments {
     fn seeds(&self) -> u64 {
-        self.seeds
-            .unwrap_or(if self.seed.is_some() { 1 } else { 100 })
+        self.seeds.unwrap_or(match (self.minutes, self.seed) {
+            (Some(_), _) => u64::from(u32::MAX),
+            (None, Some(_)) => 1,
+            (None, None) => 100,
+        })
     }
 
     const fn leaves_out(&self, options: &Options) -> bool {
@@ -144,11 +148,11 @@ fn main() -> ExitCode {
     }
     let began = Instant::now();
     let (seeds, events_hash) = (AtomicU64::new(0), AtomicU64::new(0));
-    let failed = AtomicBool::new(false);
+    let failed = AtomicU64::new(0);
     let total = Mutex::new(Counts::default());
     let done = Mutex::new(BTreeMap::new());
     in_parallel(arguments.jobs(), |at| {
-        let minutes = began.elapsed().as_secs() / 60;
+        let minutes = began.elapsed().as_secs_f64() / 60.0;
         let is_over = arguments.minutes.is_some_and(|most| minutes >= most);
         if at >= arguments.seeds() || is_over {
             return None;
@@ -167,22 +171,21 @@ fn main() -> ExitCode {
     let seeds = seeds.into_inner();
     let minutes = began.elapsed().as_secs_f64() / 60.0;
     let total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
+    println!("{total:?}");
+    if arguments.recipes {
+        println!(
+            "{:?}",
+            done.into_inner().unwrap_or_else(PoisonError::into_inner)
+        );
+    }
+    let failed = failed.into_inner();
     println!(
-        "{seeds} seeds in {:.1} s, {:.0} a minute, {:.0} events a second; {total:?}",
+        "{seeds} seeds in {:.1} s, {:.0} a minute, {failed} failed; hash of all events: {:016x}",
         minutes * 60.0,
         seeds as f64 / minutes,
-        total.happenings as f64 / minutes / 60.0
+        events_hash.into_inner()
     );
-    println!("hash of all events: {:016x}", events_hash.into_inner());
-    let done = done.into_inner().unwrap_or_else(PoisonError::into_inner);
-    if arguments.recipes {
-        println!("{done:?}");
-    }
-    if failed.load(Ordering::Relaxed) {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    }
+    ExitCode::from(u8::from(failed > 0))
 }
 
 /// Calls `work` with 0, 1, 2 and so on, on several threads. Each ends when it gets `None`.
@@ -311,9 +314,9 @@ fn injected_bugs(arguments: &Arguments) -> ExitCode {
     ExitCode::from(u8::from(found.iter().any(Option::is_none)))
 }
 
-fn report(verdict: &Verdict, failed: &AtomicBool, mode: &str) {
+fn report(verdict: &Verdict, failed: &AtomicU64, mode: &str) {
     if let Some(violation) = &verdict.violation {
-        failed.store(true, Ordering::Relaxed);
+        failed.fetch_add(1, Ordering::Relaxed);
         println!(
             "seed {}: {}: {}\n  again: cargo xtask sim{mode} --seed {}\n  {:?}",
             verdict.seed,
