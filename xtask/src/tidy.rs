@@ -34,6 +34,9 @@ const IMPURE: &[&str] = &[
     "thread::",
 ];
 
+/// The only file of a pure crate that may use `std`: it keeps the simulator's input for each thread.
+const KNOBS: &str = "crates/core/roo-proto/src/knob.rs";
+
 /// Pure files in other crates: the client's session state machine.
 const PURE_FILES: &[&str] = &["crates/client/roo-client/src/session"];
 
@@ -276,7 +279,7 @@ fn check_source(name: &str, content: &str, errors: &mut Vec<String>) {
         }
     }
     let pure_file = PURE_FILES.iter().any(|pure| name.starts_with(pure));
-    let forbidden: Vec<&str> = if is_test {
+    let forbidden: Vec<&str> = if is_test || name == KNOBS {
         return;
     } else if pure {
         IMPURE.to_vec()

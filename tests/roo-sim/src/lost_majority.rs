@@ -29,7 +29,7 @@ pub fn options(seed: u64) -> Options {
         voters: 3,
         observers: 0,
         clients: 0,
-        ..Options::draw(seed).plain()
+        ..Options::draw(seed).plain_with_knobs()
     }
 }
 

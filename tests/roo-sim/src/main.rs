@@ -165,6 +165,7 @@ fn main() -> ExitCode {
             report(&verdict, &failed, arguments.mode());
             let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
             total.add(&verdict.counts);
+            verdict.small_knobs.iter().for_each(|it| total.reach(it));
         }
         Some(())
     });
@@ -318,11 +319,12 @@ fn report(verdict: &Verdict, failed: &AtomicU64, mode: &str) {
     if let Some(violation) = &verdict.violation {
         failed.fetch_add(1, Ordering::Relaxed);
         println!(
-            "seed {}: {}: {}\n  again: cargo xtask sim{mode} --seed {}\n  {:?}",
+            "seed {}: {}: {}\n  again: cargo xtask sim{mode} --seed {}\n  small limits: {:?}\n  {:?}",
             verdict.seed,
             violation.invariant,
             violation.what,
             verdict.seed,
+            verdict.small_knobs,
             Options::draw(verdict.seed)
         );
     }

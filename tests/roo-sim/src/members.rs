@@ -26,7 +26,7 @@ pub fn options(seed: u64) -> Options {
         spare_role: Some(MemberRole::Voter),
         are_marked_new: false,
         clients: 0,
-        ..Options::draw(seed).plain()
+        ..Options::draw(seed).plain_with_knobs()
     }
 }
 

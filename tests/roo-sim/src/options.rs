@@ -134,6 +134,8 @@ pub struct Options {
     pub max_hold_us: u64,
     /// Whether there is one server without an ensemble; see [`Options::standalone`].
     pub is_standalone: bool,
+    /// Decides which limits are small; 0 if none is. See [`roo_proto::knob`].
+    pub knobs: u64,
     /// The bug that is put back into every server.
     pub bug: Option<BugLocation>,
 }
@@ -186,6 +188,9 @@ impl Options {
         }
         options.has_idle_clients = rng.chance(250);
         options.draw_links(&mut rng);
+        if rng.chance(400) {
+            options.knobs = rng.next_u64();
+        }
         options.be_reasonable();
         options
     }
@@ -200,7 +205,7 @@ impl Options {
             clients: 3,
             quorum_reads: false,
             max_hold_us: drawn.max_hold_us,
-            ..drawn.plain()
+            ..drawn.plain_with_knobs()
         }
     }
 
@@ -357,7 +362,7 @@ impl Options {
 
     /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
     /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs, early
-    /// snapshots and sleeping clients.
+    /// snapshots, sleeping clients and small limits.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -381,7 +386,16 @@ impl Options {
         self.has_priorities = false;
         self.has_idle_clients = false;
         self.client_sleeps = 0;
+        self.knobs = 0;
         self
+    }
+
+    /// Like [`Options::plain`], but keeps the small limits.
+    pub const fn plain_with_knobs(self) -> Self {
+        Self {
+            knobs: self.knobs,
+            ..self.plain()
+        }
     }
 
     /// The rate of partitions and the duration of the longest, in ms. Only a server that is cut off
@@ -489,6 +503,7 @@ impl Options {
             last_counter: u32::MAX,
             max_hold_us: 0,
             is_standalone: false,
+            knobs: 0,
             bug: None,
         }
     }

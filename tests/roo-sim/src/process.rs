@@ -8,6 +8,7 @@ use std::sync::Arc;
 use roo_node::outbox::Outbox;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::knob::Knob;
 use roo_replica::backlog::{Backlog, StorageQueue};
 use roo_replica::event::Event as ReplicaEvent;
 use roo_state::state::State;
@@ -355,7 +356,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         max_notification_ms: options.max_notification_ms,
         connect_retry_ms: options.connect_retry_ms,
         commit_log_count: options.commit_log_count,
-        max_unsynced_bytes: 64 << 20,
+        max_unsynced_bytes: Knob::new("unsynced bytes", 64 << 20, 1_600).get(),
         commit_log_bytes: options.commit_log_bytes,
         force_snapshot_sync: options.force_snapshot_sync,
         reconfig_enabled: options.reconfigurations > 0,

@@ -21,6 +21,8 @@ pub struct Verdict {
     pub counts: Counts,
     /// A hash of all events, equal for equal runs.
     pub trace: u64,
+    /// The limits that were small, and that the run has used.
+    pub small_knobs: Vec<&'static str>,
 }
 
 /// Runs a seed.
@@ -42,9 +44,10 @@ pub(crate) fn judge(seed: u64, play: impl FnOnce() -> World) -> Verdict {
             violation: world.violation,
             counts: world.counts,
             trace: world.trace,
+            small_knobs: Vec::new(),
         }
     }));
-    verdict.unwrap_or_else(|panic| {
+    let verdict = verdict.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
         Verdict {
@@ -55,8 +58,14 @@ pub(crate) fn judge(seed: u64, play: impl FnOnce() -> World) -> Verdict {
             }),
             counts: Counts::default(),
             trace: 0,
+            small_knobs: Vec::new(),
         }
-    })
+    });
+    Verdict {
+        #[cfg(debug_assertions)]
+        small_knobs: roo_proto::knob::small_knobs(),
+        ..verdict
+    }
 }
 
 pub(crate) fn storm_and_calm(world: &mut World) {

@@ -17,6 +17,7 @@ use roo_node::start::{Environment, Node, OnDamage, Startup, TreeSummary, open_di
 use roo_node::worker::{self, Completion, FatalError, Host, Step, StorageWorker, SyncGroup};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::knob::Knob;
 use roo_replica::durable_log::{DurableLog, Generation, Publication};
 use roo_replica::peer_message::proposal_of;
 use roo_store::data_dir::{DataDir, VERSION_DIR};
@@ -301,7 +302,7 @@ impl Storage {
             },
             max_record_bytes: MAX_PAYLOAD,
             max_unapplied_bytes: options.max_unapplied_bytes,
-            max_batch_records: 1000,
+            max_batch_records: Knob::new("records per sync", 1000, 2).get(),
             min_free_bytes: 512,
             snapshot_compression: Compression::Plain,
             member: (!options.is_standalone).then_some(member),

@@ -263,6 +263,8 @@ impl World {
             Some(crate::injected_bugs::BugLocation::Store(bug)) => Some(bug),
             _ => None,
         });
+        #[cfg(debug_assertions)]
+        roo_proto::knob::set_seed(options.knobs);
         let mut rng = Rng::new(options.seed);
         let count = options.voters + options.observers + options.spares;
         let first = Arc::new(ensembles::first(&options));

@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use crc32fast::Hasher;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, SessionId, Zxid};
+use roo_proto::knob::Knob;
 use roo_proto::op_code;
 use roo_proto::quorum::content::{self, LearnerInfo, LearnerRequest, Revalidate, RevalidateReply};
 use roo_proto::quorum::packet::{Packet, PacketDecoder, PacketKind};
@@ -196,7 +197,7 @@ impl LearnerTranslator {
     fn translate_ping(&mut self, zxid: Zxid) -> Message {
         self.round += 1;
         // A learner that isn't synchronised yet doesn't answer, so only the last pings matter.
-        if self.unanswered_pings.len() >= MAX_PINGS {
+        if self.unanswered_pings.len() >= MAX_PINGS.get() {
             self.unanswered_pings.pop_front();
         }
         self.unanswered_pings.push_back((self.round, zxid));
@@ -359,7 +360,7 @@ impl LearnerTranslator {
 }
 
 /// How many unanswered pings to remember.
-const MAX_PINGS: usize = 64;
+const MAX_PINGS: Knob = Knob::new("unanswered pings", 64, 2);
 
 /// The zxid of packets that need none.
 const NO_ZXID: Zxid = Zxid(-1);

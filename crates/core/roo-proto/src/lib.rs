@@ -22,6 +22,7 @@
 //! - [`lineage`][]: whether one server's history contains another's
 //! - [`properties`][]: the syntax of configuration files; [`settings`]: values in them
 //! - [`chunk_pool`][]: memory for short-lived buffers
+//! - [`knob`][]: limits that the simulator can make small
 //! - [`feature`][]: the error for a Cargo feature that a build doesn't have
 
 #![warn(missing_docs)]
@@ -46,6 +47,7 @@ pub mod frame;
 pub mod ids;
 pub mod jute;
 pub mod keeper;
+pub mod knob;
 pub mod lineage;
 pub mod op_code;
 pub mod pages;

@@ -10,6 +10,7 @@
 use alloc::vec::Vec;
 
 use crate::ids::Zxid;
+use crate::knob::Knob;
 
 /// How many epochs a lineage remembers.
 pub const MAX_EPOCHS: usize = 64;
@@ -97,7 +98,7 @@ impl Lineage {
                 ancestors.push(oldest);
             }
         }
-        ancestors.truncate(MAX_EPOCHS);
+        ancestors.truncate(Knob::new("lineage epochs", MAX_EPOCHS, 3).get());
         ancestors.reverse();
         self.0 = ancestors;
     }

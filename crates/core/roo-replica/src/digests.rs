@@ -9,6 +9,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::knob::Knob;
 use roo_state::state::State;
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
@@ -19,10 +20,10 @@ use crate::peer_message::{PeerMessage, ToLeader, ToLearner, Verdict};
 use crate::server::Server;
 
 /// Ticks between regular checks.
-pub(crate) const CHECK_INTERVAL_TICKS: u64 = 30;
+pub(crate) const CHECK_INTERVAL_TICKS: Knob = Knob::new("digest interval", 30, 2);
 /// The maximum number of open checks. Dropping one is harmless, because every later check covers
 /// all servers again.
-const MAX_CHECKS: usize = 8;
+const MAX_CHECKS: Knob = Knob::new("open digest checks", 8, 2);
 
 /// Whether this server's tree is suspected to be wrong, and the checks in progress.
 #[derive(Debug, Default)]
@@ -55,8 +56,11 @@ pub(crate) struct Digests {
 impl Digests {
     /// Checks the invariants.
     pub(crate) fn check(&self) {
-        assert!(self.requests.len() <= MAX_CHECKS, "too many requests");
-        assert!(self.tally.checks.len() <= MAX_CHECKS, "too many checks");
+        assert!(self.requests.len() <= MAX_CHECKS.get(), "too many requests");
+        assert!(
+            self.tally.checks.len() <= MAX_CHECKS.get(),
+            "too many checks"
+        );
     }
 
     /// Whether there is a mismatch that no quorum has resolved.
@@ -128,7 +132,7 @@ impl Digests {
         if core::mem::replace(&mut self.requester, requester) != requester {
             self.requests.clear();
         }
-        if self.requests.back() != Some(&zxid) && self.requests.len() < MAX_CHECKS {
+        if self.requests.back() != Some(&zxid) && self.requests.len() < MAX_CHECKS.get() {
             self.requests.push_back(zxid);
         }
         self.last_request = zxid;
@@ -205,7 +209,10 @@ impl Server {
         // Until the first record of an epoch is applied, all servers are at that epoch's zxid with
         // counter 0.
         let zxid = status.last_proposed.max(Zxid::new(epoch, 0));
-        let interval_ms = self.config.tick_ms.saturating_mul(CHECK_INTERVAL_TICKS);
+        let interval_ms = self
+            .config
+            .tick_ms
+            .saturating_mul(CHECK_INTERVAL_TICKS.get() as u64);
         let tally = &mut self.digests.tally;
         tally.next_periodic_check = Some(Time(self.now.0.saturating_add(interval_ms)));
         tally.open(zxid);
@@ -375,7 +382,7 @@ impl Tally {
         if self.find(zxid).is_some() {
             return;
         }
-        if self.checks.len() == MAX_CHECKS {
+        if self.checks.len() == MAX_CHECKS.get() {
             self.checks.pop_front();
         }
         self.checks.push_back(Check {

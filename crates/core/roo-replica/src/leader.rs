@@ -11,6 +11,7 @@ use roo_proto::acl::Id;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
+use roo_proto::knob::Knob;
 use roo_proto::op_code;
 use roo_proto::request;
 use roo_proto::settings::ReadMode;
@@ -34,7 +35,7 @@ use crate::sessions::{Owner, TrackedSession};
 
 /// The maximum number of queued lease renewals. Further ones are dropped, which is harmless because
 /// servers ask again at each heartbeat.
-const MAX_RENEWALS: usize = 4096;
+const MAX_RENEWALS: Knob = Knob::new("waiting renewals", 4096, 4);
 
 /// A request for a lease, which waits until a quorum has answered a round of pings.
 #[derive(Debug)]
@@ -100,7 +101,10 @@ impl Leader {
     /// Checks the invariants.
     pub(crate) fn check(&self) {
         self.proposer.check();
-        assert!(self.renewals.len() <= MAX_RENEWALS, "too many renewals");
+        assert!(
+            self.renewals.len() <= MAX_RENEWALS.get(),
+            "too many renewals"
+        );
     }
 
     pub(crate) fn on_message(
@@ -235,7 +239,7 @@ impl Leader {
 
     fn queue_renewal(&mut self, link: Option<LinkId>, at: Time, server: &Server) {
         if let Some(round) = server.zab.as_deref().and_then(Zab::next_ping_round)
-            && self.renewals.len() < MAX_RENEWALS
+            && self.renewals.len() < MAX_RENEWALS.get()
         {
             self.renewals.push_back(Renewal { round, link, at });
         }

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 
 use hashbrown::{HashMap, HashSet};
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
+use roo_proto::knob::Knob;
 
 use crate::event::ConnId;
 
@@ -61,7 +62,7 @@ pub struct TrackedSession {
 
 /// How many ended sessions to remember. This must exceed the number of sessions that can end while
 /// a learner's request is in transit.
-const MAX_ENDED_SESSIONS: usize = 10_000;
+const MAX_ENDED_SESSIONS: Knob = Knob::new("ended sessions", 10_000, 2);
 
 /// The sessions that this server tracks, and their expiry times.
 #[derive(Debug)]
@@ -137,7 +138,7 @@ impl Sessions {
     pub(crate) fn check(&self) {
         let count = self.ended.len();
         assert_eq!(count, self.ended_in_order.len(), "ended sessions differ");
-        assert!(count <= MAX_ENDED_SESSIONS, "too many ended sessions");
+        assert!(count <= MAX_ENDED_SESSIONS.get(), "too many ended sessions");
     }
 
     /// Starts tracking a session, with its full timeout from now.
@@ -347,7 +348,7 @@ impl Sessions {
         let tracked = self.live.remove(&session)?;
         if !tracked.local && self.ended.insert(session) {
             self.ended_in_order.push_back(session);
-            if self.ended_in_order.len() > MAX_ENDED_SESSIONS
+            if self.ended_in_order.len() > MAX_ENDED_SESSIONS.get()
                 && let Some(oldest) = self.ended_in_order.pop_front()
             {
                 self.ended.remove(&oldest);
@@ -507,7 +508,7 @@ mod tests {
             sessions.remove(id);
             assert!(sessions.has_ended(id));
         }
-        assert_eq!(sessions.ended.len(), MAX_ENDED_SESSIONS);
+        assert_eq!(sessions.ended.len(), MAX_ENDED_SESSIONS.get());
     }
 
     #[test]

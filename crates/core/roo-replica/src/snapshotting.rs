@@ -2,11 +2,13 @@
 //! random, so that the servers of an ensemble don't all take their snapshots at the same time.
 //! Java: `SyncRequestProcessor.shouldSnapshot`.
 
+use roo_proto::knob::Knob;
+
 use crate::event::LogLimits;
 
 /// A snapshot is due when a start would need this many logs. Each restart adds a log, and cleanup
 /// scripts for Apache ZooKeeper, which takes a snapshot at every start, often keep only three.
-const MAX_LOGS: usize = 3;
+const MAX_LOGS: Knob = Knob::new("logs per snapshot", 3, 2);
 
 /// Counts appended records, and decides when to roll the log and take a snapshot.
 #[derive(Debug)]
@@ -131,7 +133,7 @@ impl SnapshotSchedule {
 
     /// Whether restarts have added so many logs that a snapshot is due.
     pub(crate) fn has_too_many_logs(&self) -> bool {
-        self.replayed_logs + usize::from(self.has_new_log) >= MAX_LOGS
+        self.replayed_logs + usize::from(self.has_new_log) >= MAX_LOGS.get()
     }
 
     /// Adds the replayed records to the counters. This waits until the server is serving, because a

@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 use roo_proto::acl::PERM_READ;
 use roo_proto::feed::ChangeKind;
 use roo_proto::ids::{WallTime, Zxid};
+use roo_proto::knob::Knob;
 
 use self::acl_history::AclHistory;
 use self::content::Content;
@@ -77,7 +78,7 @@ impl<'a> AppliedChange<'a> {
 const MAX_SEGMENT_BYTES: usize = 256 << 10;
 
 /// Bounds the memory that segments take besides their changes.
-const MAX_SEGMENTS: usize = 1 << 16;
+const MAX_SEGMENTS: Knob = Knob::new("change segments", 1 << 16, 2);
 
 /// The zxids of a subtree's latest change, and of its latest one that may have been evicted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -294,7 +295,7 @@ impl ChangeBuffer {
     fn trim(&mut self) {
         while !self.sealed.is_empty()
             && (self.event_bytes > self.section_bytes
-                || self.sealed.len() > MAX_SEGMENTS
+                || self.sealed.len() > MAX_SEGMENTS.get()
                 || self.has_too_many_acls())
         {
             self.evict(1);

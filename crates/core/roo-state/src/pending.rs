@@ -13,6 +13,7 @@ use hashbrown::hash_map::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap};
 use roo_proto::acl::{Acl, Id};
 use roo_proto::ids::{SessionId, Zxid};
+use roo_proto::knob::Knob;
 use roo_proto::path;
 use roo_proto::stat::StatPersisted;
 
@@ -220,10 +221,10 @@ struct StagedChanges {
 
 impl StagedChanges {
     /// Up to this many changes, a linear search is used.
-    const MAX_LINEAR_SEARCH: usize = 8;
+    const MAX_LINEAR_SEARCH: Knob = Knob::new("linear search", 8, 1);
 
     fn position(&self, path: &str) -> Option<usize> {
-        if self.changes.len() > Self::MAX_LINEAR_SEARCH {
+        if self.changes.len() > Self::MAX_LINEAR_SEARCH.get() {
             return self.index.get(path).copied();
         }
         self.changes.iter().position(|(at, _)| **at == *path)
@@ -241,7 +242,7 @@ impl StagedChanges {
             return;
         }
         self.changes.push((path.into(), node));
-        if self.changes.len() > Self::MAX_LINEAR_SEARCH {
+        if self.changes.len() > Self::MAX_LINEAR_SEARCH.get() {
             let indexed = self.index.len();
             for (at, (path, _)) in self.changes.iter().enumerate().skip(indexed) {
                 self.index.insert(Arc::clone(path), at);

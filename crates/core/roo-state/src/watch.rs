@@ -19,6 +19,7 @@ use core::hash::BuildHasher;
 use hashbrown::hash_map::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashSet, HashTable};
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 use roo_proto::path;
 use roo_proto::reply::EventType;
 
@@ -92,7 +93,7 @@ enum Watchers {
 }
 
 /// Paths with more watchers than this use a hash map.
-const MAX_LINEAR_SEARCH: usize = 32;
+const MAX_LINEAR_SEARCH: Knob = Knob::new("linear search", 32, 1);
 
 impl Watchers {
     fn modes(&self, watcher: WatcherId) -> Modes {
@@ -116,7 +117,7 @@ impl Watchers {
             Self::Few(list) => {
                 if let Some(entry) = list.iter_mut().find(|(w, _)| *w == watcher) {
                     entry.1 = modes;
-                } else if list.len() < MAX_LINEAR_SEARCH {
+                } else if list.len() < MAX_LINEAR_SEARCH.get() {
                     list.push((watcher, modes));
                 } else {
                     let mut map: HashMap<_, _> = list.drain(..).collect();
@@ -451,10 +452,10 @@ impl WatchTable {
     /// Frees the table's memory if nearly all of its watches are gone.
     #[inline]
     pub fn shrink(&mut self) {
-        const MIN_FREE_SLOTS: usize = 4096;
+        const MIN_FREE_SLOTS: Knob = Knob::new("free watch slots", 4096, 1);
         /// Amortises the cost of compacting over the removals that freed the slots.
         const FREE_SLOTS_PER_WATCH: usize = 8;
-        if self.free.len() > MIN_FREE_SLOTS
+        if self.free.len() > MIN_FREE_SLOTS.get()
             && self.free.len() / FREE_SLOTS_PER_WATCH > self.node_watches + self.child_watches
         {
             self.compact();

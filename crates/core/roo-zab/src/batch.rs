@@ -12,6 +12,7 @@ use bytes::Bytes;
 use roo_proto::chunk_pool::ChunkPool;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use crate::message::Proposal;
 
@@ -158,8 +159,9 @@ impl BatchBuilder {
 
     /// Whether a record of about `bytes` may be added, provided that it's no reconfiguration.
     #[must_use]
-    pub const fn has_room(&self, bytes: usize) -> bool {
-        self.count < MAX_RECORDS && self.records.len() + bytes <= MAX_BYTES
+    pub fn has_room(&self, bytes: usize) -> bool {
+        let max_bytes = Knob::new("batch bytes", MAX_BYTES, 200).get();
+        self.count < MAX_RECORDS && self.records.len() + bytes <= max_bytes
     }
 
     /// Adds the record that `encode` appends.

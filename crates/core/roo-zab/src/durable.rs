@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Cause, Position, Recovering, snapshot_may_lose_records};
 
@@ -28,7 +29,7 @@ use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::message::{LinkId, Message};
 
 /// The backlog of unsynced records is measured in chunks of this many bytes.
-const CHUNK_BYTES: usize = 2 << 20;
+const CHUNK_BYTES: Knob = Knob::new("unsynced bytes", 2 << 20, 100);
 
 /// This server's history and epochs.
 #[derive(Clone, Debug)]
@@ -210,16 +211,16 @@ impl Log {
             self.last()
         );
         self.partial_chunk_bytes += batch.bytes();
-        while self.partial_chunk_bytes >= CHUNK_BYTES {
-            self.partial_chunk_bytes -= CHUNK_BYTES;
+        while self.partial_chunk_bytes >= CHUNK_BYTES.get() {
+            self.partial_chunk_bytes -= CHUNK_BYTES.get();
             self.unsynced_chunk_ends.push_back(batch.last());
         }
         batch.proposals().for_each(|it| self.window.push(it));
         effects.push(Effect::Append { batch });
     }
 
-    const fn max_unsynced_chunks(&self, config: &Config) -> usize {
-        config.max_unsynced_bytes.saturating_add(self.spare_bytes) / CHUNK_BYTES
+    fn max_unsynced_chunks(&self, config: &Config) -> usize {
+        config.max_unsynced_bytes.saturating_add(self.spare_bytes) / CHUNK_BYTES.get()
     }
 
     /// Whether the backlog of unsynced records is too large. If so, a leader waits for its own

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::knob::Knob;
 use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::WitnessedZxids;
 use roo_replica::durable_log::DurableLog;
@@ -180,7 +181,7 @@ pub trait Host {
 /// While a learner catches up, a batch may exceed `max_batch_records` until it has this many bytes.
 /// The learner acknowledges nothing before it has caught up, so more syncs would only delay it, and
 /// a new leader may be waiting for it.
-const CATCH_UP_BATCH_BYTES: usize = 16 << 20;
+const CATCH_UP_BATCH_BYTES: Knob = Knob::new("records per sync", 16 << 20, 200);
 
 /// Owns the files of a running server. After any error, the server must end.
 pub struct StorageWorker {
@@ -296,7 +297,7 @@ impl StorageWorker {
 
     fn has_room_in_batch(&self) -> bool {
         self.unsynced.records < self.config.max_batch_records
-            || (self.is_catching_up() && self.unsynced.bytes < CATCH_UP_BATCH_BYTES)
+            || (self.is_catching_up() && self.unsynced.bytes < CATCH_UP_BATCH_BYTES.get())
     }
 
     /// See [`Store::is_catching_up`].

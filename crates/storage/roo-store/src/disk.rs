@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use roo_proto::ids::WallTime;
+use roo_proto::knob::Knob;
 
 use crate::error::{IoContext, StoreError};
 use crate::keys::Keys;
@@ -152,7 +153,7 @@ pub trait DiskFile: Send {
 }
 
 /// The most syncs that [`sync_all`] runs at the same time. Each takes a thread.
-const MAX_CONCURRENT_SYNCS: usize = 16;
+const MAX_CONCURRENT_SYNCS: Knob = Knob::new("concurrent syncs", 16, 1);
 
 /// Something that can be made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,7 +170,7 @@ pub(crate) fn sync_all<'a>(
     targets: impl IntoIterator<Item = SyncTarget<'a>>,
 ) -> Result<(), StoreError> {
     let targets = Vec::from_iter(BTreeSet::from_iter(targets));
-    let mut batches = targets.chunks(MAX_CONCURRENT_SYNCS);
+    let mut batches = targets.chunks(MAX_CONCURRENT_SYNCS.get());
     batches.try_for_each(|batch| sync_batch(disk, batch))
 }
 

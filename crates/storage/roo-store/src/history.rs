@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
@@ -22,7 +23,7 @@ use crate::state_file::StoredState;
 pub const MIN_LOG_TRANSFER_LIMIT: u64 = 16 << 20;
 
 /// How many bytes of records are in memory at once while the log is checked.
-const CHECK_BATCH_BYTES: usize = 1 << 20;
+const CHECK_BATCH_BYTES: Knob = Knob::new("checked bytes", 1 << 20, 1);
 
 /// A record's zxid and payload.
 pub type HistoryRecord = (Zxid, Vec<u8>);
@@ -189,7 +190,7 @@ impl CheckedReader {
     /// # Errors
     /// If a log cannot be read or is damaged.
     pub fn check_part(&mut self, is_worthwhile: impl Fn(u64) -> bool) -> Result<Check, StoreError> {
-        let Some((records, is_end)) = self.next_records(CHECK_BATCH_BYTES)? else {
+        let Some((records, is_end)) = self.next_records(CHECK_BATCH_BYTES.get())? else {
             return Ok(Check::Failed);
         };
         self.checked_bytes += records.iter().map(|it| it.1.len() as u64).sum::<u64>();

@@ -12,12 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use crate::injected_bugs::{self, Bug};
 
 /// How many of the latest epochs are always remembered. Older parts of the log aren't sent to other
 /// servers, and can't be salvaged.
-const KEPT_EPOCHS: usize = 256;
+const KEPT_EPOCHS: Knob = Knob::new("predecessors", 256, 2);
 /// How many older epochs are remembered because they begin a log. A start replays only a few logs,
 /// but a server that never purges has any number of them.
 const MAX_OLD_EPOCHS: usize = 256;
@@ -106,12 +107,12 @@ impl Predecessors {
     /// Whether it's time for [`Self::forget_oldest`]. That needs a list of the logs, so it's rare.
     pub(crate) fn is_full(&self) -> bool {
         let mut recent = self.entries.range(self.forgotten_upto.saturating_add(1)..);
-        recent.nth(2 * KEPT_EPOCHS).is_some()
+        recent.nth(2 * KEPT_EPOCHS.get()).is_some()
     }
 
     /// Forgets old epochs, except those that begin a log. `log_starts` has each log's first zxid.
     pub(crate) fn forget_oldest(&mut self, log_starts: impl Iterator<Item = Zxid>) {
-        let Some(&upto) = self.entries.keys().nth_back(KEPT_EPOCHS) else {
+        let Some(&upto) = self.entries.keys().nth_back(KEPT_EPOCHS.get()) else {
             return;
         };
         let needed = log_starts.filter(|it| it.counter() <= 1 && it.epoch() <= upto);

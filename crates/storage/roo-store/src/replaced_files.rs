@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use crate::data_dir::{DataDir, VERSION_DIR};
 use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
@@ -51,10 +52,10 @@ impl Reason {
     }
 
     /// How many directories with this reason to keep; `None` if the server never removes one.
-    const fn limit(self) -> Option<usize> {
+    fn limit(self) -> Option<usize> {
         match self {
             Self::Replaced => Some(3),
-            Self::Damaged => Some(MAX_DAMAGED_DIRS),
+            Self::Damaged => Some(MAX_DAMAGED_DIRS.get()),
             Self::Cut => Some(8),
             Self::Lost | Self::Retired => None,
         }
@@ -62,7 +63,7 @@ impl Reason {
 }
 
 /// How many directories with damaged files are kept.
-pub(crate) const MAX_DAMAGED_DIRS: usize = 3;
+pub(crate) const MAX_DAMAGED_DIRS: Knob = Knob::new("damaged directories", 3, 2);
 
 /// Maximum total size of the older directories, in bytes; the newest one is kept whatever its size.
 const MAX_OLDER_BYTES: u64 = 4 << 30;

@@ -245,7 +245,7 @@ impl Salvage {
         let dirs = dirs.unwrap_or_default();
         // A start only keeps `MAX_DAMAGED_DIRS` directories of damaged files. Stop rebuilding at
         // that limit, or one more damaged log would displace the original files.
-        self.may_rebuild &= dirs.len() < MAX_DAMAGED_DIRS;
+        self.may_rebuild &= dirs.len() < MAX_DAMAGED_DIRS.get();
         let mut logs = Vec::new();
         for dir in [&history.logs].into_iter().chain(&dirs) {
             let mut files = list_logs(disk, dir)?.into_iter().peekable();

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 use simd_adler32::Adler32;
 
 use crate::disk::{Disk, DiskFile, OpenMode, ReadAhead, read_full_at};
@@ -34,16 +35,16 @@ const SNAPPY_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
 /// Maximum length of the data after the first seal, including a digest in the oldest format.
 const MAX_TRAILER: usize = 1024;
-const BUFFER: usize = 1 << 17;
+const BUFFER: Knob = Knob::new("snapshot steps", 1 << 17, 256);
 /// How many bytes of a snapshot to read at once. They should stay in the processor's cache.
 const READ_BYTES: usize = 1 << 18;
 /// How many bytes to write between two syncs of a snapshot. With a single sync at the end of a
 /// large snapshot, the log's syncs, and so the clients, would have to wait until all of it is
 /// written.
-const SYNC_STEP: u64 = 1 << 20;
+const SYNC_STEP: Knob = Knob::new("snapshot steps", 1 << 20, 1024);
 /// How many bytes of a leader's snapshot to write between two syncs. It's more, because nothing is
 /// logged meanwhile, and an election may wait for the snapshot.
-const RECEIVED_SYNC_STEP: u64 = 64 << 20;
+const RECEIVED_SYNC_STEP: Knob = Knob::new("snapshot steps", 64 << 20, 1024);
 
 /// The digest of the tree at a zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +81,7 @@ impl FileStream {
             read_ahead: ReadAhead::default(),
             offset: 0,
             synced: 0,
-            sync_step: SYNC_STEP,
+            sync_step: SYNC_STEP.get() as u64,
         }
     }
 }
@@ -207,7 +208,7 @@ impl SnapshotWriter {
         zxid: Zxid,
         compression: Compression,
     ) -> Result<Self, StoreError> {
-        Self::create_as("", SYNC_STEP, disk, dir, zxid, compression)
+        Self::create_as("", SYNC_STEP.get() as u64, disk, dir, zxid, compression)
     }
 
     /// Like [`Self::create`], for a leader's snapshot. It has another temporary name, because the
@@ -223,7 +224,7 @@ impl SnapshotWriter {
     ) -> Result<Self, StoreError> {
         Self::create_as(
             "received-",
-            RECEIVED_SYNC_STEP,
+            RECEIVED_SYNC_STEP.get() as u64,
             disk,
             dir,
             zxid,
@@ -247,7 +248,7 @@ impl SnapshotWriter {
             ..FileStream::new(file)
         };
         let file = Output::begin(disk.as_ref(), stream, zxid).at("write", &path)?;
-        let file = BufWriter::with_capacity(BUFFER, file);
+        let file = BufWriter::with_capacity(BUFFER.get(), file);
         let out = match compression {
             Compression::Plain => Compressor::Plain(file),
             Compression::Gzip => {
@@ -424,7 +425,7 @@ pub fn content(disk: &dyn Disk, snapshot: &SnapshotFile) -> Result<SnapshotConte
 }
 
 fn decompress(input: Box<dyn Read + Send>, compression: Compression) -> Box<dyn Read + Send> {
-    let buffered = |input| BufReader::with_capacity(BUFFER, input);
+    let buffered = |input| BufReader::with_capacity(BUFFER.get(), input);
     match compression {
         Compression::Plain => input,
         Compression::Gzip => Box::new(GzDecoder::new(buffered(input))),
@@ -441,7 +442,11 @@ pub(crate) fn ends_early(disk: &dyn Disk, snapshot: &SnapshotFile) -> bool {
     let mut input = decompress(content.reader, snapshot.compression);
     let mut end = Vec::new();
     loop {
-        match input.by_ref().take(BUFFER as u64).read_to_end(&mut end) {
+        match input
+            .by_ref()
+            .take(BUFFER.get() as u64)
+            .read_to_end(&mut end)
+        {
             Ok(0) => return end != SEAL_END,
             Ok(_) => end = end.split_off(end.len().saturating_sub(SEAL_END.len())),
             Err(error) => return error.kind() == io::ErrorKind::UnexpectedEof,
@@ -459,7 +464,7 @@ pub(crate) fn copy(
     let mut content = content(disk, snapshot)?.reader;
     let file = disk.open(target, OpenMode::Create).at("create", target)?;
     let copied = Output::begin(disk, FileStream::new(file), snapshot.zxid).and_then(|output| {
-        let mut output = BufWriter::with_capacity(BUFFER, output);
+        let mut output = BufWriter::with_capacity(BUFFER.get(), output);
         io::copy(&mut content, &mut output)?;
         let output = output.into_inner();
         let mut stream = output.map_err(io::IntoInnerError::into_error)?.finish()?;

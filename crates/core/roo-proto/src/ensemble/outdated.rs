@@ -12,9 +12,10 @@ use alloc::vec::Vec;
 
 use super::{Ensemble, Member, MemberRole, Voting};
 use crate::ids::ServerId;
+use crate::knob::Knob;
 
 /// The most fingerprints that are kept; the oldest is dropped first. A change adds about three.
-const MAX_FINGERPRINTS: usize = 1024;
+const MAX_FINGERPRINTS: Knob = Knob::new("outdated lists", 1024, 16);
 /// Begins the line with the fingerprints. In a properties file, such a line is a comment, so Apache
 /// ZooKeeper ignores it.
 const PREFIX: &str = "!outdated=";
@@ -78,7 +79,7 @@ impl Outdated {
 
     fn insert(&mut self, fingerprint: u64) {
         self.0.retain(|it| *it != fingerprint);
-        if self.0.len() == MAX_FINGERPRINTS {
+        if self.0.len() == MAX_FINGERPRINTS.get() {
             self.0.remove(0);
         }
         self.0.push(fingerprint);
@@ -104,7 +105,12 @@ impl Outdated {
 
 impl FromIterator<u64> for Outdated {
     fn from_iter<I: IntoIterator<Item = u64>>(fingerprints: I) -> Self {
-        Self(fingerprints.into_iter().take(MAX_FINGERPRINTS).collect())
+        Self(
+            fingerprints
+                .into_iter()
+                .take(MAX_FINGERPRINTS.get())
+                .collect(),
+        )
     }
 }
 

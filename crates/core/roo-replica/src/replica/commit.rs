@@ -12,6 +12,7 @@ use core::iter;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
+use roo_proto::knob::Knob;
 use roo_proto::op_code;
 use roo_proto::reply::{self, WriteResult};
 use roo_proto::txn::{self, Txn, TxnDigest, TxnHeader};
@@ -31,7 +32,7 @@ use crate::server::{InFlight, Origin, PendingRequest};
 use crate::sessions::TrackedSession;
 
 /// How many of a session's nodes are deleted at a time.
-const EPHEMERALS_PER_SLICE: usize = 128;
+const EPHEMERALS_PER_SLICE: Knob = Knob::new("ephemerals per slice", 128, 1);
 
 /// A committed transaction that ends a session with very many nodes. It's applied in slices, so that
 /// heartbeats and leases go on. Nothing else is applied or answered until it's complete.
@@ -171,7 +172,7 @@ impl Replica {
         let header = ending.header;
         let may_pause = may_pause && (self.ready.is_empty() || self.is_learner());
         let (session, progress) = (SessionId(header.client_id), &mut self.server.progress);
-        while state.tree.count_ephemerals_of(session) > EPHEMERALS_PER_SLICE {
+        while state.tree.count_ephemerals_of(session) > EPHEMERALS_PER_SLICE.get() {
             if may_pause && deliveries.should_yield() {
                 self.ending = Some(ending);
                 return false;
@@ -180,7 +181,7 @@ impl Replica {
                 session,
                 header.zxid,
                 &mut ending.listed,
-                EPHEMERALS_PER_SLICE,
+                EPHEMERALS_PER_SLICE.get(),
                 &mut |state, change| {
                     progress.step();
                     deliveries.ephemeral_deleted(state, &header, &change);
@@ -369,7 +370,8 @@ impl Replica {
         deliveries: &mut dyn Deliveries,
     ) {
         if let Txn::CloseSession { paths } = &mut txn
-            && state.tree.count_ephemerals_of(SessionId(header.client_id)) > EPHEMERALS_PER_SLICE
+            && state.tree.count_ephemerals_of(SessionId(header.client_id))
+                > EPHEMERALS_PER_SLICE.get()
         {
             let listed = paths.take().unwrap_or_default().into_iter();
             self.ending = Some(Box::new(EndingSession {

@@ -139,7 +139,7 @@ fn a_leader_asks_regularly_and_once_per_tick_after_mismatches() {
     assert_eq!(leader.take_requests(), last);
     leader.tick();
     assert_eq!(leader.take_requests(), last);
-    for _ in 1..CHECK_INTERVAL_TICKS {
+    for _ in 1..CHECK_INTERVAL_TICKS.get() as u64 {
         leader.tick();
     }
     assert_eq!(leader.take_requests(), []);

@@ -13,6 +13,7 @@ use roo_proto::acl::{Id, PERM_ADMIN, PERM_READ};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed::{ChangeKind, FeedRequest, Fingerprint, NOW, Status};
 use roo_proto::ids::{WallTime, Zxid};
+use roo_proto::knob::Knob;
 use roo_proto::{jute, path, reply};
 
 use super::past_access::PastAccess;
@@ -26,7 +27,7 @@ const REPLY_BYTES: usize = 512 * 1024;
 
 /// The maximum work, in units of about 10 ns, for one feed request or one step of replaying missed
 /// watch events.
-pub(super) const MAX_WORK_PER_STEP: usize = 50_000;
+pub(super) const MAX_WORK_PER_STEP: Knob = Knob::new("replay work", 50_000, 3);
 
 /// The estimated cost of examining one buffered change, in units of about 10 ns.
 pub(super) const fn work_of_change(path: &str) -> usize {
@@ -202,7 +203,7 @@ impl Feed<'_> {
                 out.len() - self.start + (self.fingerprints.len() + 1) * size_of::<Fingerprint>();
             // The first change is always sent, even if it exceeds `max_bytes`.
             let is_full = is_appended && !self.fingerprints.is_empty() && bytes > max_bytes;
-            if is_full || (number > from && self.work > MAX_WORK_PER_STEP) {
+            if is_full || (number > from && self.work > MAX_WORK_PER_STEP.get()) {
                 out.truncate(before);
                 self.position = last_complete.map_or(self.position, |it| (it, fingerprint(it)));
                 self.resume = is_same_txn.then_some(number);

@@ -214,7 +214,8 @@ impl Registration {
                 return Some(next);
             }
             self.work += watched.subtrees.len();
-            (self.work > MAX_WORK_PER_STEP && segment.end() < buffer.end()).then(|| segment.end())
+            (self.work > MAX_WORK_PER_STEP.get() && segment.end() < buffer.end())
+                .then(|| segment.end())
         });
         if let Some(number) = self.next_entry {
             let backlog = buffer.end() - number;
@@ -239,7 +240,7 @@ impl Registration {
     ) -> Option<u64> {
         let mut number = from.max(segment.number_after(self.start(request)));
         while let Some((entry, path)) = segment.entry(number) {
-            if self.work > MAX_WORK_PER_STEP {
+            if self.work > MAX_WORK_PER_STEP.get() {
                 return Some(number);
             }
             self.work += 4 * work_of_change(path);

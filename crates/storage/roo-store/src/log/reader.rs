@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use super::record::{
     Frame, RECORD_HEADER_LEN, RECORD_OVERHEAD, describe, find_valid_record, payload_zxid, unframe,
@@ -39,7 +40,7 @@ use crate::file_name::{LogFile, list_logs};
 
 /// Bytes read from the disk at a time. Many threads read logs, and glibc keeps freed memory in the
 /// arena of each, so this size counts many times towards a server's memory.
-const CHUNK: usize = 64 << 10;
+const CHUNK: Knob = Knob::new("read bytes", 64 << 10, 64);
 
 /// How often a file may be read again because a server writes to it.
 const MAX_REREADS: u32 = 1_000;
@@ -348,7 +349,7 @@ impl FileReader {
         self.end -= self.start;
         self.start = 0;
         let target = needed
-            .max(CHUNK)
+            .max(CHUNK.get())
             .min(usize::try_from(left).unwrap_or(usize::MAX));
         if self.buffer.len() < target {
             self.buffer.resize(target, 0);
@@ -363,8 +364,8 @@ impl FileReader {
     /// Returns the offset after the last nonzero byte at or after `from`, or `from` if there is
     /// none.
     fn nonzero_end(&self, from: u64) -> Result<u64, StoreError> {
-        let rest = usize::try_from(self.len.saturating_sub(from)).unwrap_or(CHUNK);
-        let mut chunk = vec![0; rest.clamp(1, CHUNK)];
+        let rest = usize::try_from(self.len.saturating_sub(from)).unwrap_or(CHUNK.get());
+        let mut chunk = vec![0; rest.clamp(1, CHUNK.get())];
         let (mut offset, mut nonzero_end) = (from, from);
         loop {
             offset = self.file.data_from(offset).at("read", &self.path)?;

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use super::append_file::AppendFile;
 use super::reader::FileReader;
@@ -19,7 +20,7 @@ use crate::file_name::{LogFile, list_logs, log_name};
 use crate::replaced_files::ReplacedDir;
 
 /// Files are copied in chunks of about this size.
-const COPY_CHUNK_BYTES: usize = 1 << 20;
+const COPY_CHUNK_BYTES: Knob = Knob::new("copied bytes", 1 << 20, 512);
 
 /// Durably removes all records after `after` from the logs of `dir`, and passes them to
 /// `replaced_files`. Returns how many records were cut out of the last remaining file. No log may
@@ -127,14 +128,20 @@ pub(crate) fn copy_records(
         copy.push(record.payload).at("encrypt", target)?;
     }
     let begin = copy.take().at("encrypt", target)?;
-    let file = AppendFile::create(disk, target, OpenMode::Create, COPY_CHUNK_BYTES, &begin);
+    let file = AppendFile::create(
+        disk,
+        target,
+        OpenMode::Create,
+        COPY_CHUNK_BYTES.get(),
+        &begin,
+    );
     let mut file = file.at("create", target)?;
     while let Some(record) = reader.next_record()? {
         copy.push(record.payload).at("encrypt", target)?;
         if record.zxid >= last {
             break;
         }
-        if copy.content().len() >= COPY_CHUNK_BYTES {
+        if copy.content().len() >= COPY_CHUNK_BYTES.get() {
             let piece = copy.take().at("encrypt", target)?;
             file.append(&piece).at("write", target)?;
         }
@@ -145,9 +152,9 @@ pub(crate) fn copy_records(
 
 pub(crate) fn copy_file(disk: &dyn Disk, path: &Path, target: &Path) -> Result<(), StoreError> {
     let file = disk.open(path, OpenMode::Read).at("open", path)?;
-    let copy = AppendFile::create(disk, target, OpenMode::Create, COPY_CHUNK_BYTES, &[]);
+    let copy = AppendFile::create(disk, target, OpenMode::Create, COPY_CHUNK_BYTES.get(), &[]);
     let mut copy = copy.at("create", target)?;
-    let mut piece = vec![0; COPY_CHUNK_BYTES];
+    let mut piece = vec![0; COPY_CHUNK_BYTES.get()];
     loop {
         let read = read_full_at(file.as_ref(), copy.end(), &mut piece).at("read", path)?;
         if read == 0 {

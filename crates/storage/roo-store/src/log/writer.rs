@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use crate::disk::{Disk, OpenMode};
 use crate::encryption::FileCipher;
@@ -53,7 +54,7 @@ impl Default for LogOptions {
 const PADDING_MARGIN: u64 = 4096;
 
 /// Maximum size of one write.
-pub(super) const MAX_WRITE_BYTES: usize = 1 << 20;
+pub(super) const MAX_WRITE_BYTES: Knob = Knob::new("written bytes", 1 << 20, 512);
 
 struct OpenLog {
     path: PathBuf,
@@ -201,8 +202,8 @@ impl LogWriter {
         };
         let disk = self.disk.as_ref();
         let (header, cipher) = begin_log(disk, first).at("encrypt", &path)?;
-        let file =
-            AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES, &header).at("create", &path)?;
+        let file = AppendFile::create(disk, &path, mode, MAX_WRITE_BYTES.get(), &header)
+            .at("create", &path)?;
         let size = file.end();
         Ok(OpenLog {
             filled: 0,

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
+use roo_proto::knob::Knob;
 
 use super::KnownHistory;
 use crate::disk::{Disk, DiskFile, OpenMode, read_full_at};
@@ -17,7 +18,7 @@ use crate::log::FILE_HEADER_LEN;
 use crate::log::record::{Frame, RECORD_HEADER_LEN, RECORD_OVERHEAD, payload_zxid, unframe};
 
 /// A run ends with the record that makes it this long.
-const RUN_BYTES: u64 = 256 << 10;
+const RUN_BYTES: Knob = Knob::new("salvage run", 256 << 10, 100);
 
 /// A log, and how far it has been read.
 pub(super) struct DamagedLog {
@@ -83,7 +84,7 @@ impl DamagedLog {
     pub(super) fn read_run(&mut self, disk: &dyn Disk, history: &KnownHistory) -> Option<Run> {
         let file = self.format.open(disk)?;
         let (offset, mut zxids) = (self.offset, None::<(Zxid, Zxid)>);
-        while self.offset - offset < RUN_BYTES
+        while self.offset - offset < RUN_BYTES.get() as u64
             && let Some((zxid, payload)) = self.format.read(file.as_ref(), self.offset)
             && zxids.is_none_or(|(_, last)| last.next() == zxid)
             && (!self.is_after_damage || self.expected(history) == Some(zxid))

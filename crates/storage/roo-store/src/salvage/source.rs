@@ -17,6 +17,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::jute::{Reader, put_count, put_i32, put_i64};
+use roo_proto::knob::Knob;
 use roo_proto::recovery::Position;
 
 use super::Host;
@@ -30,7 +31,7 @@ const PREFIX: &[u8] = b"salvage";
 const STATUS: u8 = 0;
 const RECORDS: u8 = 1;
 /// The most bytes of records in an answer. The links allow 1 MiB.
-const ANSWER_BYTES: usize = 512 << 10;
+const ANSWER_BYTES: Knob = Knob::new("salvage answer", 512 << 10, 200);
 /// How many runs on each side of a hole are compared with a peer's records.
 const NEIGHBOURS: usize = 2;
 
@@ -144,7 +145,7 @@ impl Source {
                     encode_record(&mut records, &payload);
                 }
                 let rest = records.get(skip..)?;
-                answer.extend_from_slice(rest.get(..ANSWER_BYTES).unwrap_or(rest));
+                answer.extend_from_slice(rest.get(..ANSWER_BYTES.get()).unwrap_or(rest));
             }
             _ => return None,
         }

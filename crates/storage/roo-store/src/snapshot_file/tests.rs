@@ -148,14 +148,14 @@ fn a_large_snapshot_is_synced_while_it_is_written() {
     disk.sync_dir(dir).unwrap();
     let piece = vec![7; 1000];
     let mut written = 0;
-    while written < 4 * SYNC_STEP {
+    while written < 4 * SYNC_STEP.get() as u64 {
         writer.write(&piece).unwrap();
         written += piece.len() as u64;
     }
     let found = disk.after_crash(Crash::Lost).list(dir).unwrap();
     let durable: u64 = found.iter().map(|entry| entry.len).sum();
     assert!(
-        written - durable <= SYNC_STEP + 2 * BUFFER as u64,
+        written - durable <= SYNC_STEP.get() as u64 + 2 * BUFFER.get() as u64,
         "{durable} of {written} bytes would survive"
     );
 }

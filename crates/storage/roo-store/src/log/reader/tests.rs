@@ -202,13 +202,13 @@ fn an_unreasonable_length_is_refused() {
 
 #[test]
 fn records_longer_than_a_chunk_are_read() {
-    let big = vec![0x5A; CHUNK + 17];
+    let big = vec![0x5A; CHUNK.get() + 17];
     let mut bytes = file_header().to_vec();
     for zxid in 1..=4 {
         bytes.extend(record(zxid, &big));
     }
     let disk = Arc::new(disk_of(&[(1, bytes)]));
-    let mut reader = LogReader::after(disk, Path::new(DIR), Zxid::ZERO, 2 * CHUNK).unwrap();
+    let mut reader = LogReader::after(disk, Path::new(DIR), Zxid::ZERO, 2 * CHUNK.get()).unwrap();
     while let Some(record) = reader.next_record().unwrap() {
         assert_eq!(record.payload[TXN_HEADER_LEN..], big[..]);
     }
