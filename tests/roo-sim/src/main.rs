@@ -1,6 +1,8 @@
 //! `roo-sim`: runs seeds. Called by `cargo xtask sim`.
 #![allow(clippy::print_stdout)]
 
+mod watchdog;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -146,6 +148,7 @@ fn main() -> ExitCode {
     if let Some(dir) = &arguments.traces {
         return traces(dir, first..first + arguments.seeds());
     }
+    watchdog::start(arguments.mode(), arguments.jobs());
     let began = Instant::now();
     let (seeds, events_hash) = (AtomicU64::new(0), AtomicU64::new(0));
     let failed = AtomicU64::new(0);
@@ -160,7 +163,7 @@ fn main() -> ExitCode {
         let seed = first + at;
         if !arguments.leaves_out(&Options::draw(seed)) {
             seeds.fetch_add(1, Ordering::Relaxed);
-            let verdict = run_seed(&arguments, seed, &done);
+            let verdict = watchdog::watch(seed, || run_seed(&arguments, seed, &done));
             events_hash.fetch_xor(verdict.trace, Ordering::Relaxed);
             report(&verdict, &failed, arguments.mode());
             let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
