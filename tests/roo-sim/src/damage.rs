@@ -16,8 +16,9 @@ use roo_zab::weight;
 
 use crate::faults::Fault;
 use crate::invariants::is_quorum;
+use crate::options::Options;
 use crate::process::Process;
-use crate::storage::ROOT;
+use crate::storage::{ROOT, version_dir};
 use crate::world::{SimEvent, World};
 
 /// A kind of silent damage.
@@ -27,6 +28,8 @@ pub enum Damage {
     ZeroedSector,
     CutFile,
     LostFile,
+    /// All files in a separate log directory are lost.
+    LostLogDirectory,
     UnreadableSector,
     /// An old copy of a file comes back, in place or as a new file.
     OldFile,
@@ -34,18 +37,22 @@ pub enum Damage {
     OldDirectory,
     /// The whole disk returns to an earlier state, as with a snapshot of a virtual machine.
     Rollback,
+    /// The server is started once without the list of servers.
+    StandaloneStart,
 }
 
 impl Damage {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::FlippedBit,
         Self::ZeroedSector,
         Self::CutFile,
         Self::LostFile,
+        Self::LostLogDirectory,
         Self::UnreadableSector,
         Self::OldFile,
         Self::OldDirectory,
         Self::Rollback,
+        Self::StandaloneStart,
     ];
 }
 
@@ -72,6 +79,9 @@ pub struct DiskHealth {
     pub is_rolled_back: bool,
     /// Whether the server may have lost its `roo.meta`, so that it needs the list in force.
     pub needs_list: bool,
+    /// Whether the server has run standalone, and hasn't served as a member since. Its last epoch then
+    /// counts as another timeline's (ADR 0056).
+    pub has_run_standalone: bool,
     /// Whether its tree has ever differed from the right one.
     pub had_wrong_tree: bool,
     /// Whether the server has ever served with this disk.
@@ -122,25 +132,23 @@ impl DiskHealth {
             return false;
         }
         (self.is_rolled_back, self.is_restored, self.needs_list) = (false, false, false);
+        self.has_run_standalone = false;
         std::mem::replace(&mut self.is_damaged, false)
     }
 }
 
-fn version_dir() -> PathBuf {
-    Path::new(ROOT).join(VERSION_DIR)
-}
-
 /// The files that a server reads, without those that it has moved aside.
 fn live_files(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let (dir, meta) = (version_dir(), Path::new(ROOT).join(meta::NAME));
+    let meta = Path::new(ROOT).join(meta::NAME);
+    let is_in_use = |path: &Path| path.parent().is_some_and(|dir| dir.ends_with(VERSION_DIR));
     let mut files = disk.files();
-    files.retain(|(path, _)| path.parent() == Some(&dir) || *path == meta);
+    files.retain(|(path, _)| is_in_use(path) || *path == meta);
     // Damage to such a file looks like a write that the power failure has torn (ADR 0055).
     files.retain(|(path, _)| !meta::is_staged(path));
     files
 }
 
-fn stored_state(process: &Process) -> Option<StoredState> {
+pub(crate) fn stored_state(process: &Process) -> Option<StoredState> {
     StoredState::read(&process.storage.host.disk, &version_dir()).ok()?
 }
 
@@ -254,6 +262,8 @@ impl World {
             is_damaged |= match self.options.only_damage.unwrap_or(damage) {
                 Damage::OldFile => self.restore_file(server),
                 Damage::OldDirectory => self.restore_directory(server),
+                Damage::LostLogDirectory => self.lose_log_directory(server),
+                Damage::StandaloneStart => self.start_standalone(server),
                 Damage::Rollback => self.roll_back(server),
                 damage => self.damage_file(server, damage),
             }
@@ -302,7 +312,8 @@ impl World {
         if present.iter().filter(|(path, _)| is_metadata(path)).count() < 2 {
             files.retain(|(path, _)| !is_metadata(path));
         }
-        let logs = file_name::list_logs(disk, &version_dir()).ok()?;
+        let dir = self.servers[server].storage.host.data_dir();
+        let logs = file_name::list_logs(disk, &dir.logs).ok()?;
         if let Some(newest) = logs.last().filter(|_| self.rng.chance(250)) {
             files.retain(|(path, _)| *path == newest.path);
         }
@@ -342,6 +353,38 @@ impl World {
             _ => disk.replace(&path, None),
         }
         self.note_damage(server, damage, &path);
+        Some(())
+    }
+
+    fn lose_log_directory(&mut self, server: usize) -> Option<()> {
+        self.options.has_log_dir.then_some(())?;
+        self.crash(server);
+        let host = &self.servers[server].storage.host;
+        let (disk, dir) = (host.disk.clone(), host.data_dir().logs);
+        for (path, _) in disk.files().iter().filter(|it| it.0.starts_with(&dir)) {
+            disk.replace(path, None);
+            self.note_damage(server, Damage::LostLogDirectory, path);
+        }
+        Some(())
+    }
+
+    fn start_standalone(&mut self, server: usize) -> Option<()> {
+        (!self.options.is_standalone).then_some(())?;
+        self.say(|_| format!("server {} starts standalone", server + 1));
+        self.crash(server);
+        self.may_interrupt(server);
+        let options = Options {
+            is_standalone: true,
+            ..self.options.clone()
+        };
+        let Process { id, storage, .. } = &mut self.servers[server];
+        storage.host.is_quorum_serving = false;
+        if storage.start(*id, &options, &mut self.rng).is_ok() {
+            self.counts.reach("standalone start");
+        }
+        storage.stop();
+        self.servers[server].health.has_run_standalone = true;
+        self.end_on_disk(server);
         Some(())
     }
 

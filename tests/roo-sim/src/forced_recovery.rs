@@ -13,7 +13,7 @@ use roo_zab::forced_recovery::{Order, Survey};
 use crate::lost_majority::write;
 use crate::options::Options;
 use crate::run::{Verdict, judge};
-use crate::storage::data_dir;
+use crate::storage::version_dir;
 use crate::world::World;
 
 /// Draws the options of a seed.
@@ -58,7 +58,7 @@ fn strike(world: &mut World) -> (Vec<usize>, Vec<usize>) {
         let process = &mut world.servers[server];
         if world.rng.chance(600) {
             let disk = &process.storage.host.disk;
-            for log in list_logs(disk, &data_dir().logs).unwrap_or_default() {
+            for log in list_logs(disk, &version_dir()).unwrap_or_default() {
                 disk.replace(&log.path, None);
             }
             (process.health.is_damaged, process.health.was_damaged) = (true, true);

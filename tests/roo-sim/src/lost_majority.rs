@@ -20,7 +20,7 @@ use crate::invariants::fork;
 use crate::options::Options;
 use crate::process::Process;
 use crate::run::{Verdict, judge, serves, storm_and_calm};
-use crate::storage::{LoadedHistory, MAX_PAYLOAD, data_dir, entry_of};
+use crate::storage::{LoadedHistory, MAX_PAYLOAD, entry_of, version_dir};
 use crate::world::World;
 
 /// Draws the options of a seed.
@@ -128,7 +128,7 @@ fn reset_all_but(world: &mut World, survivor: usize, copies: Option<&[SimDisk]>)
         }
         let disk = &process.storage.host.disk;
         for (path, _) in disk.files() {
-            if !keeps_small_files || path.starts_with(data_dir().logs) {
+            if !keeps_small_files || path.starts_with(version_dir()) {
                 disk.replace(&path, None);
             }
         }
@@ -175,7 +175,7 @@ fn check(world: &mut World, old: &[Entry], new: &[Entry]) {
 /// The transactions in the directories that raise the alert about lost writes.
 pub(crate) fn lost_entries(disk: &SimDisk) -> Vec<Entry> {
     let mut entries = Vec::new();
-    for dir in &lost_directories(disk, &data_dir().logs) {
+    for dir in &lost_directories(disk, &version_dir()) {
         for snapshot in list_snapshots(disk, dir).unwrap_or_default() {
             let mut loaded = LoadedHistory::default();
             if loaded.load_snapshot(disk, &snapshot).is_ok() {

@@ -91,6 +91,10 @@ pub struct Options {
     /// The logs then get the gaps that its directories may have.
     pub early_snapshots: bool,
     pub segment_bytes: u64,
+    /// Whether the logs have a directory of their own (`dataLogDir`).
+    pub has_log_dir: bool,
+    /// How many starts find only the files that Apache ZooKeeper writes, per mille.
+    pub migrations: u64,
     /// Whether logs and snapshots are encrypted; never drawn.
     pub are_files_encrypted: bool,
     /// Reconfigurations that an operator requests.
@@ -102,6 +106,8 @@ pub struct Options {
     pub spares: usize,
     /// The role of a spare server in its own initial configuration, if it lists itself.
     pub spare_role: Option<MemberRole>,
+    /// Whether the spare servers observe an ensemble that doesn't list them (`peerType=observer`).
+    pub are_spares_unlisted: bool,
     /// Whether votes are counted in three groups. Requires an ensemble that doesn't change.
     pub groups: Groups,
     /// The number of client sessions. Without any, transactions are opaque and roo-zab runs alone.
@@ -191,6 +197,7 @@ impl Options {
         if rng.chance(400) {
             options.knobs = rng.next_u64();
         }
+        options.draw_deployment(&mut rng);
         options.be_reasonable();
         options
     }
@@ -267,6 +274,26 @@ impl Options {
         self.spares = rng.pick(&[0, 1, 2, 2]);
         let roles = [MemberRole::Voter, MemberRole::Voter, MemberRole::Observer];
         self.spare_role = Some(rng.pick(&roles));
+    }
+
+    /// Where the files are, who has written them, and whether there is an unlisted observer.
+    fn draw_deployment(&mut self, rng: &mut Rng) {
+        self.has_log_dir = rng.chance(250);
+        if self.is_changing() {
+            return;
+        }
+        // Nothing reveals most kinds of damage in Apache's files.
+        if self.rot + self.wipes == 0 && rng.chance(600) {
+            self.migrations = rng.pick(&[100, 500]);
+        }
+        if rng.chance(200) {
+            (self.spares, self.are_spares_unlisted) = (1, true);
+        }
+    }
+
+    /// Whether a server observes an ensemble that doesn't list it.
+    pub const fn is_unlisted(&self, server: ServerId) -> bool {
+        self.are_spares_unlisted && server.0.unsigned_abs() > (self.voters + self.observers) as u64
     }
 
     /// Whether learners fall behind.
@@ -362,7 +389,7 @@ impl Options {
 
     /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
     /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs, early
-    /// snapshots, sleeping clients and small limits.
+    /// snapshots, sleeping clients, small limits, log directories and migrations.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -387,6 +414,9 @@ impl Options {
         self.has_idle_clients = false;
         self.client_sleeps = 0;
         self.knobs = 0;
+        self.has_log_dir = false;
+        self.migrations = 0;
+        self.are_spares_unlisted = false;
         self
     }
 
@@ -504,6 +534,9 @@ impl Options {
             max_hold_us: 0,
             is_standalone: false,
             knobs: 0,
+            has_log_dir: false,
+            migrations: 0,
+            are_spares_unlisted: false,
             bug: None,
         }
     }

@@ -361,7 +361,7 @@ pub fn config(me: ServerId, options: &Options) -> Config {
         force_snapshot_sync: options.force_snapshot_sync,
         reconfig_enabled: options.reconfigurations > 0,
         last_counter: options.last_counter,
-        is_unlisted_observer: false,
+        is_unlisted_observer: options.is_unlisted(me),
     }
 }
 

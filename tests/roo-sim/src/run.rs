@@ -211,7 +211,10 @@ fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
         .filter(|it| it.version > active.version);
     // The only server that knew of the last activation may have lost its files.
     let newest = known().map(Zab::ensemble).max_by_key(|it| it.version);
-    let mut needed = proposed.chain(newest).chain([&**active]);
+    // A server with lost logs stays down, and so doesn't answer those that are configured to ask it.
+    let has_lost_logs = world.servers.iter().any(|it| it.storage.has_lost_logs);
+    let listed = world.plan.as_ref().filter(|_| has_lost_logs);
+    let mut needed = proposed.chain(newest).chain(listed).chain([&**active]);
     has_faults && needed.any(|it| !is_quorum(it, trusts))
 }
 

@@ -7,7 +7,7 @@ mod formats;
 mod host;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::knob::Knob;
 use roo_replica::durable_log::{DurableLog, Generation, Publication};
 use roo_replica::peer_message::proposal_of;
-use roo_store::data_dir::{DataDir, VERSION_DIR};
+use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::Compression;
@@ -45,6 +45,8 @@ use crate::rng::Rng;
 
 /// `dataDir`.
 pub const ROOT: &str = "/d";
+/// `dataLogDir`, in seeds that have one.
+const LOG_ROOT: &str = "/l";
 
 /// The lane of the storage thread.
 pub const WORKER_LANE: usize = 0;
@@ -68,14 +70,9 @@ const PURGE: PurgePolicy = PurgePolicy {
 /// A job for the storage worker.
 pub type Job = worker::Job<Vec<u8>>;
 
-/// The directories of every simulated server.
-pub fn data_dir() -> DataDir {
-    let files = Path::new(ROOT).join(VERSION_DIR);
-    DataDir {
-        snapshots: files.clone(),
-        logs: files,
-        locks: Vec::new(),
-    }
+/// The directory with the snapshots, and with the logs unless they have their own.
+pub fn version_dir() -> PathBuf {
+    Path::new(ROOT).join(VERSION_DIR)
 }
 
 const fn trailer(zxid: Zxid) -> Trailer {
@@ -155,6 +152,8 @@ pub struct Storage {
     pub busy: [Option<Work>; LANES],
     /// The log reads that have more parts.
     pub reads: BTreeMap<LinkId, LogRead>,
+    /// Whether the last start found that the log directory had lost its files.
+    pub has_lost_logs: bool,
     /// Whether snapshots don't wait for the log.
     publishes_early: bool,
     /// The bug of ZOOKEEPER-2418: learners get whatever the log has.
@@ -178,6 +177,8 @@ impl Storage {
         let storage = Self {
             host: SimHost {
                 disk,
+                log_root: if options.has_log_dir { LOG_ROOT } else { ROOT },
+                is_quorum_serving: false,
                 configured,
                 configured_next: None,
                 now: WallTime(1_800_000_000_000),
@@ -189,6 +190,7 @@ impl Storage {
             },
             worker: None,
             prefills: false,
+            has_lost_logs: false,
             jobs: VecDeque::new(),
             queues: Default::default(),
             busy: Default::default(),
@@ -251,7 +253,7 @@ impl Storage {
         };
         let config = self.config(me, options);
         let dir = open_dir(&config, &self.host.disk)?;
-        let startup = Startup::new(
+        let mut startup = Startup::new(
             self.shared_disk(),
             &dir,
             config,
@@ -259,6 +261,10 @@ impl Storage {
             OnDamage::Recover,
             &|_| false,
         )?;
+        self.has_lost_logs = startup.lost_logs().is_some();
+        if self.has_lost_logs && self.host.is_quorum_serving {
+            startup.give_up_logs();
+        }
         let node = startup.load(&mut loaded)?;
         let (node, worker) = node.finish(TreeSummary {
             nodes: loaded.entries.len(),
@@ -284,13 +290,13 @@ impl Storage {
             has_served: false,
             endpoints: self.host.configured.endpoints(),
             reconfig_enabled: options.reconfigurations > 0,
-            is_unlisted_observer: false,
+            is_unlisted_observer: options.is_unlisted(me),
             sync_enabled: true,
             read_only_mode: options.read_only_after_ms.is_some(),
         };
         NodeConfig {
             data_dir: ROOT.into(),
-            data_log_dir: ROOT.into(),
+            data_log_dir: self.host.log_root.into(),
             creates_directories: true,
             creates_database: true,
             trusts_logs_alone: false,
@@ -314,7 +320,7 @@ impl Storage {
     }
 
     fn write_snapshot(&self, zxid: Zxid, body: &[u8]) -> Result<(), StoreError> {
-        let (disk, dir) = (self.shared_disk(), data_dir().snapshots);
+        let (disk, dir) = (self.shared_disk(), self.host.data_dir().snapshots);
         let mut writer = SnapshotWriter::create(disk, &dir, zxid, Compression::Plain)?;
         writer.write(body)?;
         writer.finish(trailer(zxid)).map(drop)
@@ -410,7 +416,7 @@ impl Storage {
     /// Opens the log for a learner. At the beginning of a synchronisation, all of it is checked first.
     fn open_log(&self, job: HistoryJob) -> Option<LogRead> {
         let HistoryJob { from, upto, .. } = job;
-        let (disk, dir) = (&self.shared_disk(), &data_dir());
+        let (disk, dir) = (&self.shared_disk(), &self.host.data_dir());
         if self.trusts_log {
             let reader = HistoryReader::open(disk, &dir.logs, from, upto, MAX_PAYLOAD);
             return reader.ok()?.map(LogRead::Unchecked);

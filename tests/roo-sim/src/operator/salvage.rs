@@ -11,7 +11,7 @@ use roo_store::salvage::{Host, Salvage, Source};
 use roo_store::sim_disk::SimDisk;
 
 use crate::forced_recovery::start;
-use crate::storage::{MAX_PAYLOAD, data_dir};
+use crate::storage::{MAX_PAYLOAD, version_dir};
 use crate::world::World;
 
 /// More rounds than a salvage of one record per server needs.
@@ -22,7 +22,7 @@ pub(super) fn damage_all(world: &mut World) {
     let mut places = BTreeMap::new();
     for (server, process) in world.servers.iter().enumerate() {
         let disk = &process.storage.host.disk;
-        for log in list_logs(disk, &data_dir().logs).unwrap_or_default() {
+        for log in list_logs(disk, &version_dir()).unwrap_or_default() {
             let mut reader = FileReader::open(disk, &log.path, MAX_PAYLOAD);
             while let Ok(Ok(Some(record))) = reader.as_mut().map(FileReader::next_record) {
                 places.insert((record.zxid, server), (log.path.clone(), record.offset));

@@ -1,5 +1,6 @@
 //! What `roo-node`'s storage worker needs from a simulated process.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use roo_node::cluster_id::ClusterIdTracker;
@@ -7,6 +8,7 @@ use roo_node::worker::{BoxedError, EnsembleChange, Host, ReceiveError};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_replica::durable_log::DurableLog;
+use roo_store::data_dir::{DataDir, VERSION_DIR};
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
 use roo_store::recovery::Loader;
@@ -14,11 +16,15 @@ use roo_store::retention::{self, Exemptions};
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::Trailer;
 
-use super::{LoadedHistory, PURGE, data_dir, trailer};
+use super::{LoadedHistory, PURGE, trailer, version_dir};
 
 /// A server's machine. Its disk and its configuration outlive the process.
 pub struct SimHost {
     pub disk: SimDisk,
+    /// `dataLogDir`, which may be `dataDir`.
+    pub log_root: &'static str,
+    /// Whether the other servers have a leader, so that a start may give up a lost log directory.
+    pub is_quorum_serving: bool,
     /// The ensemble in `zoo.cfg`, or in the dynamic configuration that it points to.
     pub configured: Arc<Ensemble>,
     /// The proposed ensemble in the dynamic configuration.
@@ -33,6 +39,17 @@ pub struct SimHost {
     pub unsent_after: Option<Zxid>,
     /// The snapshot that was just installed, until the process takes it over.
     pub installed: Option<LoadedHistory>,
+}
+
+impl SimHost {
+    /// The directories with the snapshots and the logs.
+    pub fn data_dir(&self) -> DataDir {
+        DataDir {
+            snapshots: version_dir(),
+            logs: Path::new(self.log_root).join(VERSION_DIR),
+            locks: Vec::new(),
+        }
+    }
 }
 
 impl Host for SimHost {
@@ -59,7 +76,7 @@ impl Host for SimHost {
             ..Exemptions::default()
         };
         // The server only logs a failed purge.
-        _ = retention::purge(&self.disk, &data_dir(), PURGE.retain, exemptions);
+        _ = retention::purge(&self.disk, &self.data_dir(), PURGE.retain, exemptions);
     }
 
     fn write_dynamic_config(&mut self, change: EnsembleChange<'_>) -> Result<(), BoxedError> {

@@ -90,6 +90,7 @@ impl World {
     pub(super) fn check_cluster_id(&mut self, server: usize, found: &StartupState) {
         let (epoch, id) = (found.node.opened.epochs.current, found.node.cluster_id.id());
         let is_comparable = self.options.apache_links == 0
+            && self.options.migrations == 0
             && !self.has_two_histories
             && !self.servers[server].health.was_damaged
             && self.cluster_ids.contains_key(&epoch);

@@ -253,7 +253,7 @@ impl World {
             Effect::Link(LinkEffect::AwaitSpace { link }) => self.await_space(server, link),
             Effect::Link(LinkEffect::Open { link, to }) => self.dial(server, link, to),
             Effect::Link(LinkEffect::Close { link, why }) => {
-                if why == roo_zab::effect::CloseReason::LostCommits && !self.has_two_histories {
+                if why == roo_zab::effect::CloseReason::LostCommits {
                     self.on_lost_writes(server);
                 } else if let Err(what) = conduct::check(why)
                     && !self.has_two_histories
@@ -300,8 +300,11 @@ impl World {
         }
     }
 
-    /// Ends a run with a single history in which a server reports lost writes.
+    /// Ends the run if a server reports lost writes, although it has no history of its own.
     pub(super) fn on_lost_writes(&mut self, server: usize) {
+        if self.has_two_histories || self.servers[server].health.has_run_standalone {
+            return;
+        }
         if self.has_trusted_empty_voter {
             self.counts
                 .reach("alert after a quorum with an empty voter");
@@ -328,10 +331,8 @@ impl World {
                     || self.options.apache_links > 0)
                     && branch == Some(Branch::EmptyVoter);
             }
-            FileEffect::ExpectSnapshot { ancestry, .. }
-                if ancestry.diverged_after().is_some() && !self.has_two_histories =>
-            {
-                return self.on_lost_writes(server);
+            FileEffect::ExpectSnapshot { ancestry, .. } if ancestry.diverged_after().is_some() => {
+                self.on_lost_writes(server);
             }
             // Apache's server writes epochs on another thread. In one queue with the log, they
             // would hide this bug.
@@ -343,7 +344,7 @@ impl World {
             }
             _ => {}
         }
-        process.outbox.jobs.push(Job::File(effect));
+        self.servers[server].outbox.jobs.push(Job::File(effect));
     }
 
     pub(crate) fn position(&self, id: ServerId) -> Option<usize> {

@@ -1,17 +1,21 @@
 //! How the servers of a world start and crash, and what they must find on their disks.
 
 use std::io;
+use std::path::Path;
 
 use roo_proto::recovery::Cause;
+use roo_store::file_name::list_logs;
 use roo_store::log::reader::LogWarning;
+use roo_store::meta::Meta;
 use roo_zab::Zab;
 use roo_zab::message::PeerState;
 
+use crate::damage::stored_state;
 use crate::fact::{Entry, Fact};
 use crate::faults::Fault;
 use crate::invariants::fork;
 use crate::process::Process;
-use crate::storage::StartupState;
+use crate::storage::{ROOT, StartupState};
 
 use super::{SimEvent, World};
 
@@ -28,6 +32,9 @@ impl World {
         }
         self.configure_active_ensemble(server);
         self.end_if_all_addresses_changed(server);
+        if self.is_stormy && self.rng.chance(self.options.migrations) {
+            self.leave_only_apaches_files(server);
+        }
         let Some(found) = self.open_files(server) else {
             return;
         };
@@ -75,10 +82,57 @@ impl World {
         }
     }
 
-    /// Opens a server's files. Only a disk that fails to write may prevent that.
+    /// Turns an intact directory into one that Apache ZooKeeper has written, with the same history.
+    fn leave_only_apaches_files(&mut self, server: usize) {
+        let state = stored_state(&self.servers[server]).filter(|_| self.is_intact(server));
+        let state = state.filter(|it| it.health.recovering.is_none());
+        let Some((_, epochs)) = state.and_then(|it| it.member).filter(|it| it.1.current > 0) else {
+            return;
+        };
+        // If all voters lost the cluster id, they would choose another one, and refuse an observer.
+        let is_settled = |it: &Process| {
+            let meta = Meta::read(&it.storage.host.disk, Path::new(ROOT));
+            meta.ok()
+                .flatten()
+                .is_some_and(|it| it.cluster.id.is_settled)
+        };
+        let host = &self.servers[server].storage.host;
+        let (disk, dir) = (host.disk.clone(), host.data_dir());
+        // A voter refuses Apache's snapshots without any log (C-110 in differences.md).
+        let has_logs = list_logs(&disk, &dir.logs).is_ok_and(|it| !it.is_empty());
+        if !has_logs || !self.servers[..self.options.voters].iter().all(is_settled) {
+            return;
+        }
+        self.say(|_| format!("server {} has only Apache's files", server + 1));
+        self.counts.reach("migration");
+        for (path, _) in disk.files() {
+            if path.file_prefix().is_some_and(|it| it == "roo") {
+                disk.replace(&path, None);
+            }
+        }
+        for (name, epoch) in [
+            ("acceptedEpoch", epochs.accepted),
+            ("currentEpoch", epochs.current),
+        ] {
+            disk.replace(
+                &dir.snapshots.join(name),
+                Some(epoch.to_string().as_bytes()),
+            );
+        }
+    }
+
+    /// Opens a server's files. Only a disk that fails to write, or lost logs that no quorum can replace
+    /// yet, may prevent that.
     fn open_files(&mut self, server: usize) -> Option<StartupState> {
         self.may_interrupt(server);
-        let Process { id, storage, .. } = &mut self.servers[server];
+        let is_quorum_serving = self.leader().is_some();
+        let Process {
+            id,
+            storage,
+            health,
+            ..
+        } = &mut self.servers[server];
+        storage.host.is_quorum_serving = is_quorum_serving;
         match storage.start(*id, &self.options, &mut self.rng) {
             // A server whose disk is full doesn't join its ensemble.
             _ if storage.host.disk.has_failed() => {
@@ -88,6 +142,11 @@ impl World {
                 self.restart_later(server);
             }
             Ok(found) => return Some(found),
+            Err(_) if storage.has_lost_logs && health.is_damaged && !is_quorum_serving => {
+                health.recovering = Some(Cause::Damage);
+                self.counts.reach("waits with lost logs");
+                self.restart_later(server);
+            }
             Err(error) => {
                 let id = self.servers[server].id.0;
                 self.break_rule("store", format!("server {id} does not start: {error}"));
@@ -97,7 +156,7 @@ impl World {
     }
 
     /// Sometimes makes a disk fail in the middle of the work that it's about to do.
-    pub(super) fn may_interrupt(&mut self, server: usize) {
+    pub(crate) fn may_interrupt(&mut self, server: usize) {
         if self.is_stormy && self.rng.chance(self.options.disk_failures / 4) {
             let disk = &self.servers[server].storage.host.disk;
             disk.fail_from(disk.steps() + self.rng.below(35), io::ErrorKind::Other);
