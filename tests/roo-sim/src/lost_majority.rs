@@ -29,6 +29,8 @@ pub fn options(seed: u64) -> Options {
         voters: 3,
         observers: 0,
         clients: 0,
+        // Only the lineage tells two histories apart, so that isn't promised beyond its length.
+        exempt_knobs: &["lineage epochs"],
         ..Options::draw(seed).plain_with_knobs()
     }
 }

@@ -142,6 +142,8 @@ pub struct Options {
     pub is_standalone: bool,
     /// Decides which limits are small; 0 if none is. See [`roo_proto::knob`].
     pub knobs: u64,
+    /// The limits that are never small; never drawn.
+    pub exempt_knobs: &'static [&'static str],
     /// The bug that is put back into every server.
     pub bug: Option<BugLocation>,
 }
@@ -534,6 +536,7 @@ impl Options {
             max_hold_us: 0,
             is_standalone: false,
             knobs: 0,
+            exempt_knobs: &[],
             has_log_dir: false,
             migrations: 0,
             are_spares_unlisted: false,

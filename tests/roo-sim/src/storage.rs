@@ -308,7 +308,7 @@ impl Storage {
             },
             max_record_bytes: MAX_PAYLOAD,
             max_unapplied_bytes: options.max_unapplied_bytes,
-            max_batch_records: Knob::new("records per sync", 1000, 2).get(),
+            max_batch_records: Knob::new("records per sync", 1000, 8).get(),
             min_free_bytes: 512,
             snapshot_compression: Compression::Plain,
             member: (!options.is_standalone).then_some(member),

@@ -264,7 +264,7 @@ impl World {
             _ => None,
         });
         #[cfg(debug_assertions)]
-        roo_proto::knob::set_seed(options.knobs);
+        roo_proto::knob::set_seed(options.knobs, options.exempt_knobs);
         let mut rng = Rng::new(options.seed);
         let count = options.voters + options.observers + options.spares;
         let first = Arc::new(ensembles::first(&options));

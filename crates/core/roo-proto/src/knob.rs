@@ -49,12 +49,15 @@ mod simulation {
 
     std::thread_local! {
         static SEED: Cell<u64> = const { Cell::new(0) };
+        static EXEMPT: Cell<&'static [&'static str]> = const { Cell::new(&[]) };
         static SMALL: RefCell<Vec<&'static str>> = const { RefCell::new(Vec::new()) };
     }
 
     /// Makes about half of the knobs small on this thread; `seed` decides which. With 0, none is.
-    pub fn set_seed(seed: u64) {
+    /// Those with the names in `exempt` stay as they are.
+    pub fn set_seed(seed: u64, exempt: &'static [&'static str]) {
         SEED.set(seed);
+        EXEMPT.set(exempt);
         SMALL.take();
     }
 
@@ -70,7 +73,9 @@ mod simulation {
             let product = (hash ^ u64::from(byte)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
             product.rotate_left(32)
         };
-        let is_small = seed != 0 && name.bytes().fold(seed, mix) & (1 << 31) != 0;
+        let is_small = seed != 0
+            && name.bytes().fold(seed, mix) & (1 << 31) != 0
+            && !EXEMPT.get().contains(&name);
         if is_small && !SMALL.with_borrow(|names| names.contains(&name)) {
             SMALL.with_borrow_mut(|names| names.push(name));
         }
@@ -81,12 +86,16 @@ mod simulation {
     fn each_seed_makes_other_knobs_small() {
         let knobs = ["a", "b"].map(|name| super::Knob::new(name, 9, 1));
         let values = |seed| {
-            set_seed(seed);
+            set_seed(seed, &[]);
             knobs.map(super::Knob::get)
         };
         let seen: alloc::collections::BTreeSet<_> = (1..50).map(values).collect();
         assert_eq!(seen.len(), 4);
         assert_eq!(values(0), [9, 9]);
         assert!(small_knobs().is_empty());
+        for seed in 1..50 {
+            set_seed(seed, &["a"]);
+            assert_eq!(knobs[0].get(), 9);
+        }
     }
 }

@@ -181,7 +181,7 @@ pub trait Host {
 /// While a learner catches up, a batch may exceed `max_batch_records` until it has this many bytes.
 /// The learner acknowledges nothing before it has caught up, so more syncs would only delay it, and
 /// a new leader may be waiting for it.
-const CATCH_UP_BATCH_BYTES: Knob = Knob::new("records per sync", 16 << 20, 200);
+const CATCH_UP_BATCH_BYTES: Knob = Knob::new("records per sync", 16 << 20, 1000);
 
 /// Owns the files of a running server. After any error, the server must end.
 pub struct StorageWorker {

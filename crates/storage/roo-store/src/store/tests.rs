@@ -550,10 +550,7 @@ fn zeros_overwrite_no_record_and_add_no_log() {
         server.store.prefill_log(bytes).unwrap();
     }
     assert!(server.store.log().has_filled_space(0));
-    assert_eq!(
-        list_logs(&disk, &path("")).unwrap().len(),
-        1
-    );
+    assert_eq!(list_logs(&disk, &path("")).unwrap().len(), 1);
     assert_eq!(
         Server::on(&disk.after_kill(), STANDALONE).history,
         server.history
