@@ -16,7 +16,7 @@
 //! On macOS, only the steps that compile, compute or run `cargo test` are chosen by default.
 //!
 //! Random tests have the same seeds every time, so that a rare fault, found by chance, doesn't stop
-//! another change. The commands behind the steps choose new ones by default.
+//! another change. Only the nightly step `search` uses new ones.
 
 pub(crate) mod release_check;
 mod results;

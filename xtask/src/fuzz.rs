@@ -1,5 +1,5 @@
-//! `cargo xtask fuzz`: builds the targets in `fuzz/` with libFuzzer and runs them one after the
-//! other.
+//! `cargo xtask fuzz`: builds the targets in `fuzz/` with libFuzzer and runs them, one on each
+//! core.
 //!
 //! The instrumentation is part of LLVM, so it works with the stable compiler. libFuzzer itself is
 //! written in C++ and comes with the crate libfuzzer-sys. If cargo-fuzz is installed, it also works
@@ -8,8 +8,12 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use roo_testkit::process::Process;
+use roo_testkit::random::fresh_seed;
 
 use crate::root;
 
@@ -26,38 +30,67 @@ const TIMEOUT_SECONDS: u32 = 60;
 /// A target that needs more memory has a bug.
 const MEMORY_MB: u32 = 2048;
 
-struct Options {
-    seconds: u64,
-    targets: Vec<String>,
+/// A bug that a target has found.
+pub(crate) struct Crash {
+    pub(crate) target: String,
+    /// A command that runs the target with the failing input.
+    pub(crate) repeat: String,
 }
 
-/// Runs all targets, or the given one, for a number of minutes each.
+/// Runs all targets, or the given ones, for a number of minutes each.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
-    let options = parse_options(arguments)?;
+    let (time, targets) = parse_options(arguments)?;
+    let crashes = run_targets(&targets, time)?;
+    let commands: Vec<&str> = crashes.iter().map(|it| it.repeat.as_str()).collect();
+    ensure!(
+        crashes.is_empty(),
+        "these inputs reveal bugs. Fix each, and put its input into fuzz/corpus, where cargo test \
+         runs it:\n{}",
+        commands.join("\n")
+    );
+    Ok(())
+}
+
+/// Shares `time` among all targets.
+pub(crate) fn run_all_within(time: Duration) -> Result<Vec<Crash>> {
+    let targets = known()?;
+    let turns = targets
+        .len()
+        .div_ceil(thread::available_parallelism()?.get());
+    run_targets(&targets, time / u32::try_from(turns)?)
+}
+
+fn run_targets(targets: &[String], time: Duration) -> Result<Vec<Crash>> {
     let programs = build()?;
-    let mut failed = Vec::new();
+    // For libFuzzer, 0 means no limit.
+    let seconds = time.as_secs().max(1);
+    let log_of = |target: &str| root().join(format!("fuzz/target/{target}.log"));
+    let mut crashes = Vec::new();
     let mut table = String::from(
         "\ntarget              executions    per second  edges  features  inputs  verdict\n",
     );
-    for target in &options.targets {
-        let log = root().join(format!("fuzz/target/{target}.log"));
-        let sound = run_one(&programs.join(target), target, options.seconds, &log)?;
-        let text = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
-        table.push_str(&line(target, &text, sound));
-        if !sound {
-            failed.push(target.as_str());
-            eprintln!("{target}: see {}", log.display());
+    for turn in targets.chunks(thread::available_parallelism()?.get()) {
+        let start = |it: &String| start(&programs.join(it), it, seconds, &log_of(it));
+        let running: Vec<Process> = turn.iter().map(start).collect::<Result<_>>()?;
+        for (target, mut process) in turn.iter().zip(running) {
+            let is_sound = process.wait()?.success();
+            let log = String::from_utf8_lossy(&fs::read(log_of(target))?).into_owned();
+            table.push_str(&line(target, &log, is_sound));
+            if !is_sound {
+                eprintln!("{target}: see {}", log_of(target).display());
+                let input = log
+                    .lines()
+                    .find_map(|it| it.split_once("Test unit written to "));
+                let input = input.map_or("", |(_, path)| path);
+                crashes.push(Crash {
+                    target: target.clone(),
+                    repeat: format!("{} {input}", programs.join(target).display()),
+                });
+            }
         }
     }
     println!("{table}");
-    if !failed.is_empty() {
-        bail!(
-            "{} failed; the inputs are in fuzz/artifacts. Fix the bug and put the input into \
-             fuzz/corpus, where cargo test runs it",
-            failed.join(", ")
-        );
-    }
-    Ok(())
+    Ok(crashes)
 }
 
 fn known() -> Result<Vec<String>> {
@@ -73,16 +106,14 @@ fn known() -> Result<Vec<String>> {
     Ok(names)
 }
 
-fn parse_options(arguments: &[String]) -> Result<Options> {
+fn parse_options(arguments: &[String]) -> Result<(Duration, Vec<String>)> {
     let known = known()?;
-    let mut seconds = 600;
+    let mut time = Duration::from_mins(10);
     let mut targets = Vec::new();
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
         if argument == "--minutes" {
-            let minutes = arguments.next().and_then(|text| text.parse::<u64>().ok());
-            let minutes = minutes.filter(|n| (1..=100_000).contains(n));
-            seconds = minutes.context("--minutes takes a whole number from 1 on")? * 60;
+            time = crate::parse_minutes(arguments.next().map(String::as_str))?;
         } else {
             ensure!(
                 known.contains(argument),
@@ -95,7 +126,7 @@ fn parse_options(arguments: &[String]) -> Result<Options> {
     if targets.is_empty() {
         targets = known;
     }
-    Ok(Options { seconds, targets })
+    Ok((time, targets))
 }
 
 /// Builds all targets and returns the directory with the programs.
@@ -120,27 +151,29 @@ fn build() -> Result<PathBuf> {
     Ok(root().join("fuzz/target").join(host).join("release"))
 }
 
-/// Runs one target and returns whether it found no bug.
-fn run_one(program: &Path, target: &str, seconds: u64, log: &Path) -> Result<bool> {
+/// Starts a target with a new seed. It exits with an error if it finds a bug.
+fn start(program: &Path, target: &str, seconds: u64, log: &Path) -> Result<Process> {
     let found = root().join("fuzz/target/corpus").join(target);
     let seeds = root().join("fuzz/corpus").join(target);
     let artifacts = root().join("fuzz/artifacts").join(target);
     for dir in [&found, &artifacts] {
         fs::create_dir_all(dir)?;
     }
-    println!("{target}: {seconds} s");
+    // libFuzzer's seeds have 32 bits, and 0 means a random one.
+    let seed = fresh_seed() % u64::from(i32::MAX.unsigned_abs()) + 1;
+    println!("{target}: {seconds} s, seed {seed}");
     // New inputs go to the first directory; the seeds stay unchanged.
-    let status = Command::new(program)
+    let mut command = Command::new(program);
+    command
         .args([&found, &seeds])
         .arg(format!("-max_total_time={seconds}"))
+        .arg(format!("-seed={seed}"))
         .arg(format!("-timeout={TIMEOUT_SECONDS}"))
         .arg(format!("-rss_limit_mb={MEMORY_MB}"))
         .arg("-print_final_stats=1")
         .arg(format!("-artifact_prefix={}/", artifacts.display()))
-        .stderr(File::create(log)?)
-        .status()
-        .with_context(|| format!("start {}", program.display()))?;
-    Ok(status.success())
+        .stderr(File::create(log)?);
+    Process::spawn(&mut command)
 }
 
 /// A line of the table, from libFuzzer's last status line.

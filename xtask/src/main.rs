@@ -10,11 +10,14 @@ mod fuzz;
 mod packages;
 mod public_api;
 mod release;
+mod search;
+mod simulator;
 mod tidy;
 mod tools;
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use roo_testkit::process::kill_at_exit;
@@ -29,6 +32,9 @@ const HELP: &str = "cargo xtask COMMAND
   gen [--check]            generate code from peer.proto
   sim [--seeds N] [--seed S] [--minutes M] [--injected-bugs [--check]]
                            simulate ensembles with faults (docs/internals/simulation.md)
+  coverage                 measure which lines the simulator reaches (docs/internals/search.md)
+  search [--minutes N] [PART ...]
+                           run all random tests with new seeds (docs/internals/search.md)
   fuzz [--minutes N] [TARGET]
                            feed random bytes to the decoders (docs/internals/fuzzing.md)
   interop KIND             test with real servers and clients: `cargo xtask interop --help`
@@ -52,6 +58,9 @@ const HELP: &str = "cargo xtask COMMAND
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if std::env::var_os(simulator::coverage::IS_WRAPPER).is_some() {
+        return simulator::coverage::compile(&arguments);
+    }
     let (command, rest) = match arguments.split_first() {
         Some((command, rest)) => (command.as_str(), rest),
         None => ("help", &[][..]),
@@ -76,7 +85,9 @@ fn main() -> ExitCode {
         "check-tag" => release::tag::check(rest),
         "publish" => release::publish::run(rest),
         "packages" => packages::run(rest),
-        "sim" => sim(rest),
+        "sim" => simulator::run(rest),
+        "coverage" => simulator::coverage::measure(),
+        "search" => search::run(rest, Features::Default),
         _ => {
             print!("{HELP}");
             Ok(())
@@ -187,11 +198,10 @@ pub(crate) fn run_benchmark(arguments: &[&str]) -> Result<()> {
     build::run_built("performance", arguments, &variables)
 }
 
-/// Builds the simulator with all assertions enabled. The known bugs for `--injected-bugs` are always
-/// compiled in, so that this option needs no second build; they're disabled by default.
-pub(crate) fn sim(arguments: &[impl AsRef<str>]) -> Result<()> {
-    let mut call = vec!["run", "--quiet", "--profile", "sim", "--package", "roo-sim"];
-    call.extend(["--features", "injected-bugs", "--"]);
-    call.extend(arguments.iter().map(AsRef::as_ref));
-    run("cargo", &call, &[])
+/// Parses the value of `--minutes`.
+pub(crate) fn parse_minutes(text: Option<&str>) -> Result<Duration> {
+    let minutes = text.and_then(|text| text.parse::<u64>().ok());
+    let minutes = minutes.filter(|n| (1..=100_000).contains(n));
+    let minutes = minutes.context("--minutes takes a whole number from 1 to 100000")?;
+    Ok(Duration::from_mins(minutes))
 }

@@ -96,6 +96,11 @@ pub(crate) static OPENSSL: Tool = Tool {
     check: &["openssl", "version"],
     source: Source::Debian("openssl"),
 };
+pub(crate) static CXX: Tool = Tool {
+    name: "a C++ compiler",
+    check: &["c++", "--version"],
+    source: Source::Debian("g++"),
+};
 pub(crate) static CURL: Tool = Tool {
     name: "curl",
     check: &["curl", "--version"],

@@ -40,7 +40,7 @@ pub(crate) struct DiffArgs {
     ops: u64,
     /// Run for this many minutes instead
     #[arg(long, conflicts_with = "ops")]
-    minutes: Option<u64>,
+    minutes: Option<f64>,
     /// Seed; random by default
     #[arg(long)]
     seed: Option<u64>,
@@ -220,7 +220,7 @@ pub(crate) fn run(args: &DiffArgs) -> Result<()> {
     let given = args.given();
     let began = Instant::now();
     let goes_on = |compared: u64| match args.minutes {
-        Some(minutes) => began.elapsed() < Duration::from_secs(60 * minutes),
+        Some(minutes) => began.elapsed().as_secs_f64() < 60.0 * minutes,
         None => compared < args.ops,
     };
     let mut totals = Totals::default();
@@ -326,8 +326,8 @@ impl Round<'_> {
             None => format!("--ours {}", self.args.ours),
         };
         println!(
-            "again: interop diff --seed {} --only {name} --ops {round} --round {round} \
-             --ensemble {} {ours}",
+            "again: cargo xtask interop diff --seed {} --only {name} --ops {round} \
+             --round {round} --ensemble {} {ours}",
             self.seed, self.args.ensemble
         );
         for (at, step) in done

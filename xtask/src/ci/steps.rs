@@ -8,10 +8,10 @@ use crate::build::{self, Features};
 use crate::release::candidate;
 use crate::tools::{
     ACTIONLINT, BUILDAH, C_CLIENT, C_TEST_TOOLS, CHROMIUM, CLICKHOUSE, CLIPPY, CROSS_LIBRARIES,
-    CURL, DEBHELPER, GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN, MDBOOK, MINIO, NODE,
+    CURL, CXX, DEBHELPER, GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN, MDBOOK, MINIO, NODE,
     OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
 };
-use crate::{book, cross, release, tidy};
+use crate::{book, cross, release, search, simulator, tidy};
 
 /// Which run a step belongs to, and how much it does there. Each run includes the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -305,6 +305,11 @@ pub(super) static STEPS: &[Step] = &[
     .group(Group::Exclusive),
     nightly("hosts with systems", HOSTS, |_| interop("hosts", &[])).group(Group::Exclusive),
     nightly("parity", &[&IPROUTE], parity).group(Group::Exclusive),
+    nightly("search", &[&JAVA, &MAVEN, &CXX], |tier| {
+        let minutes = if tier == Tier::Release { "60" } else { "30" };
+        search::run(&["--minutes", minutes], tier.features())
+    })
+    .group(Group::Exclusive),
     for_release("system curator", APACHE, |_| system("Curator")),
     for_release("system kafka", APACHE, |_| system("Kafka")),
     for_release("system hbase", APACHE, |_| system("HBase")),
@@ -443,34 +448,24 @@ fn parity(tier: Tier) -> Result<()> {
 
 /// A submission runs few seeds without optimisation, because an optimised build takes longer than that.
 fn simulation(tier: Tier) -> Result<()> {
-    let kinds: [(&[&str], _); 9] = [
-        (&[], tier.choose("80", "1500")),
-        (&["--recipes"], tier.choose("4", "60")),
-        (&["--slow"], tier.choose("8", "100")),
-        (&["--backlogs"], tier.choose("8", "400")),
-        (&["--standalone"], tier.choose("8", "100")),
-        (&["--forced-recovery"], tier.choose("8", "100")),
-        (&["--lost-majority"], tier.choose("8", "100")),
-        (&["--operator"], tier.choose("8", "100")),
-        (&["--members"], tier.choose("4", "50")),
-    ];
-    for (kind, seeds) in kinds {
-        let call = [kind, &["--seed", "1", "--seeds", seeds]].concat();
+    for mode in simulator::MODES {
+        let seeds = tier.choose(mode.submission_seeds, mode.nightly_seeds);
+        let call = [mode.flags, &["--seed", "1", "--seeds", seeds]].concat();
         match tier {
             Tier::Submission => build::run_built("roo-sim", &call, &[])?,
-            Tier::Nightly | Tier::Release => crate::sim(&call)?,
+            Tier::Nightly | Tier::Release => simulator::run(&call)?,
         }
     }
     match tier {
         Tier::Submission => Ok(()),
-        Tier::Nightly | Tier::Release => crate::sim(&["--injected-bugs", "--check"]),
+        Tier::Nightly | Tier::Release => simulator::run(&["--injected-bugs", "--check"]),
     }
 }
 
 fn specification() -> Result<()> {
     interop("spec", &[])?;
     let traces = "target/interop/simulated-traces";
-    crate::sim(&["--traces", traces, "--seed", "1", "--seeds", "10"])?;
+    simulator::run(&["--traces", traces, "--seed", "1", "--seeds", "10"])?;
     interop("spec", &["--traces", traces])
 }
 
