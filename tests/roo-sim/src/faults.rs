@@ -196,6 +196,9 @@ impl World {
         }
         let server = self.victim();
         if self.servers[server].paused || self.rng.chance(300) {
+            if self.rng.chance(self.options.clean_stops) && self.servers[server].storage.close() {
+                self.counts.reach("clean stop");
+            }
             self.crash(server);
         } else if self.servers[server].is_up() {
             self.servers[server].crash_in = Some(self.rng.below(10));

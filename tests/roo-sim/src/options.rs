@@ -46,6 +46,8 @@ pub struct Options {
     pub slow_links: u64,
     /// Up to this size, the queue of such a link has room for more.
     pub short_queue_bytes: usize,
+    /// How many snapshots are damaged on their way to a learner, per mille.
+    pub damaged_transfers: u64,
     pub partitions: u64,
     pub partition_max_ms: u64,
     pub crashes: u64,
@@ -53,6 +55,8 @@ pub struct Options {
     pub crash_all: u64,
     /// How many crashes only kill the process, so that the page cache survives, per mille.
     pub kills: u64,
+    /// How many processes that end at once stop cleanly instead, per mille.
+    pub clean_stops: u64,
     pub down_max_ms: u64,
     pub pauses: u64,
     pub pause_max_ms: u64,
@@ -200,6 +204,8 @@ impl Options {
             options.knobs = rng.next_u64();
         }
         options.draw_deployment(&mut rng);
+        options.clean_stops = rng.pick(&[0, 0, 700]);
+        options.damaged_transfers = rng.pick(&[0, 0, 200]);
         options.be_reasonable();
         options
     }
@@ -391,7 +397,8 @@ impl Options {
 
     /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
     /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs, early
-    /// snapshots, sleeping clients, small limits, log directories and migrations.
+    /// snapshots, sleeping clients, small limits, log directories, migrations, clean stops and damaged
+    /// transfers.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -418,6 +425,8 @@ impl Options {
         self.knobs = 0;
         self.has_log_dir = false;
         self.migrations = 0;
+        self.clean_stops = 0;
+        self.damaged_transfers = 0;
         self.are_spares_unlisted = false;
         self
     }
@@ -539,6 +548,8 @@ impl Options {
             exempt_knobs: &[],
             has_log_dir: false,
             migrations: 0,
+            clean_stops: 0,
+            damaged_transfers: 0,
             are_spares_unlisted: false,
             bug: None,
         }

@@ -220,6 +220,15 @@ impl Storage {
         Arc::make_mut(&mut self.host.configured).version = 0;
     }
 
+    /// Notes a clean stop in the files, unless the worker is busy. Returns whether that has succeeded.
+    pub fn close(&mut self) -> bool {
+        let worker = self
+            .worker
+            .as_mut()
+            .filter(|_| self.busy[WORKER_LANE].is_none());
+        worker.is_some_and(|it| it.execute(Job::Stop, &mut self.host).is_ok())
+    }
+
     /// Discards everything that ends with the process.
     pub fn stop(&mut self) {
         (self.worker, self.host.cluster_id) = (None, None);

@@ -389,6 +389,10 @@ impl World {
         if !process.receiving.get_mut(&link).is_some_and(ready) {
             return;
         }
+        if self.is_stormy && self.rng.chance(self.options.damaged_transfers) {
+            self.counts.reach("damaged transfer");
+            return self.fail_snapshot(server, link);
+        }
         if let Some(IncomingSnapshot { zxid, body, .. }) = process.receiving.remove(&link) {
             process.old_log.get_or_insert_with(|| process.log.clone());
             let body = storage::from_tree(&body).to_vec();
