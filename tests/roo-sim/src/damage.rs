@@ -9,6 +9,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::recovery::{Cause, Position};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::SECTOR;
+use roo_store::log_location::PAIR_FILE;
 use roo_store::sim_disk::SimDisk;
 use roo_store::state_file::{self, StoredState};
 use roo_store::{file_name, meta};
@@ -392,6 +393,21 @@ impl World {
         let old = self.servers[server].health.old.as_ref()?.disk.clone();
         let (path, content) = self.pick_file(server, &old)?;
         let process = &mut self.servers[server];
+        // A server refuses directories that don't belong together, until an operator decides (ADR 0025).
+        let pair_id = |disk: &SimDisk| {
+            let (_, text) = live_files(disk)
+                .into_iter()
+                .find(|it| it.0.ends_with(meta::NAME))?;
+            let mut lines = text.split(|byte| *byte == b'\n');
+            lines
+                .find(|it| it.starts_with(b"pair="))
+                .map(<[u8]>::to_vec)
+        };
+        let is_pairing = path.ends_with(meta::NAME) || path.ends_with(PAIR_FILE);
+        let has_other_logs = pair_id(&old) != pair_id(&process.storage.host.disk);
+        if self.options.has_log_dir && is_pairing && has_other_logs {
+            return None;
+        }
         if self.rng.chance(500) {
             process.storage.host.disk.replace(&path, Some(&content));
         } else {
