@@ -18,7 +18,6 @@ use alloc::vec::Vec;
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{Time, WallTime, Zxid};
-use roo_proto::settings::ReadMode;
 use roo_state::progress::Progress;
 use roo_state::state::{Change, State};
 use roo_zab::message::LinkId;
@@ -95,10 +94,7 @@ impl Replica {
 
     /// Creates a server of an ensemble. It starts looking for a leader in [`Replica::start`].
     #[must_use]
-    pub fn member(config: Config, mut zab: Zab, now: Time) -> Self {
-        if config.read_mode == ReadMode::Leader {
-            zab.forbid_commits_at_followers();
-        }
+    pub fn member(config: Config, zab: Zab, now: Time) -> Self {
         let role_state = RoleState::Looking { since: now };
         Self::new(config, role_state, Some(Box::new(zab)), now)
     }

@@ -81,8 +81,6 @@ pub(crate) struct Server {
     pub(crate) followed_epoch: Option<u32>,
     /// Until when this server asks to resume; see [`crate::Message::FollowerInfo::is_resuming`].
     pub(crate) resumes_until: Time,
-    /// Whether this server sends [`crate::Message::Durable`] when it leads.
-    pub(crate) announces_durable: bool,
     pub(crate) sync_time: SyncTime,
     pub(crate) connectivity: Connectivity,
 }

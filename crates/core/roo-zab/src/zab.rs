@@ -105,7 +105,6 @@ impl Zab {
                 last_handover: None,
                 followed_epoch: None,
                 resumes_until: Time(0),
-                announces_durable: true,
                 sync_time: SyncTime::default(),
                 connectivity: Connectivity::default(),
                 last_link: 0,
@@ -145,12 +144,6 @@ impl Zab {
     /// [`Config::max_unsynced_bytes`].
     pub const fn set_spare_bytes(&mut self, bytes: usize) {
         self.server.log.spare_bytes = bytes;
-    }
-
-    /// Makes this server, whenever it leads, the first to know of each commit. It needs that if it
-    /// serves reads without [`Self::read_index`] that must see every completed write.
-    pub const fn forbid_commits_at_followers(&mut self) {
-        self.server.announces_durable = false;
     }
 
     /// Starts the first election.

@@ -25,16 +25,15 @@ use crate::rounds::NO_LEADER_ROUND;
 use crate::server::InFlight;
 
 impl Replica {
-    /// Whether reads of the tree must wait for a read index.
+    /// Whether reads of the tree must wait for a read index. A leader's must, too, because its
+    /// learners may apply a write before it does.
     #[must_use]
     pub const fn needs_read_index(&self) -> bool {
-        matches!(
-            (self.server.config.read_mode, &self.role_state),
-            (
-                ReadMode::Leader | ReadMode::Quorum,
-                RoleState::Learning(_) | RoleState::Looking { .. }
-            ) | (ReadMode::Quorum, RoleState::Leading(_))
-        )
+        !matches!(self.server.config.read_mode, ReadMode::Local)
+            && !matches!(
+                self.role_state,
+                RoleState::Standalone(_) | RoleState::ReadOnly
+            )
     }
 
     pub(crate) fn queue_read(&mut self, ordered: OrderedRequest) {

@@ -97,28 +97,19 @@ fn a_learner_that_is_not_synchronised_is_not_answered() {
 
 #[test]
 fn reads_wait_for_a_write_that_a_follower_may_have_committed() {
-    let mut leader = Server::leading(quorum_reads());
-    leader.handle(connecting(CONN, SessionId(0)));
-    leader.handle(asked(0, 1));
-    leader.receive(Message::Pong { round: u64::MAX });
-    leader.hear_learner(ToLeader::ReadIndex { id: 1 });
-    assert_eq!((answers(&leader), &leader.shown[..]), (vec![], &[][..]));
-    leader.ack(1);
-    assert_eq!(answers(&leader), [(1, Zxid::new(1, 1))]);
-    assert_eq!(leader.shown, [(0, 1)]);
-}
-
-#[test]
-fn a_leader_that_reads_without_a_read_index_commits_first() {
-    for read_mode in [ReadMode::Local, ReadMode::Leader] {
+    for read_mode in [ReadMode::Leader, ReadMode::Quorum] {
         let mut leader = Server::leading(Config {
             read_mode,
             ..config()
         });
+        assert!(leader.replica.needs_read_index());
         leader.handle(connecting(CONN, SessionId(0)));
-        let durable = PeerMessage::Zab(Message::Durable {
-            zxid: Zxid::new(1, 1),
-        });
-        assert_eq!(leader.sent.contains(&durable), read_mode == ReadMode::Local);
+        leader.handle(asked(0, 1));
+        leader.receive(Message::Pong { round: u64::MAX });
+        leader.hear_learner(ToLeader::ReadIndex { id: 1 });
+        assert_eq!((answers(&leader), &leader.shown[..]), (vec![], &[][..]));
+        leader.ack(1);
+        assert_eq!(answers(&leader), [(1, Zxid::new(1, 1))]);
+        assert_eq!(leader.shown, [(0, 1)]);
     }
 }

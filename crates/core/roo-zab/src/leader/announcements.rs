@@ -71,10 +71,7 @@ impl Leader {
         // without `sync` would nearly always miss it, but hardly ever do with Apache ZooKeeper.
         let has_observers = membership.active.voters().count() < membership.active.members.len()
             || self.learners.values().any(|it| it.observer);
-        self.stage == LeaderStage::Broadcasting
-            && server.announces_durable
-            && has_one_ensemble
-            && !has_observers
+        self.stage == LeaderStage::Broadcasting && has_one_ensemble && !has_observers
     }
 
     /// The last announced record that its follower has acknowledged, and so commits by itself.
