@@ -115,6 +115,15 @@ impl Lineage {
         });
     }
 
+    /// Whether a standalone server has continued the last epoch, and `leader` doesn't show that it has
+    /// those records. It may then have others with the same zxids.
+    #[must_use]
+    pub fn has_own_records(&self, leader: Option<&Self>) -> bool {
+        let last = self.0.last();
+        last.filter(|it| it.branch == Some(Branch::Standalone))
+            .is_some_and(|own| leader.is_none_or(|it| !it.0.contains(own)))
+    }
+
     /// Compares a server's history with its leader's. `self` is the server's lineage; its history
     /// ends at `last`, and is known to be committed up to `commit_mark`.
     #[must_use]

@@ -372,3 +372,28 @@ fn a_recovering_voter_that_cannot_truncate_helps_to_establish_the_epoch() {
     assert_eq!(world.epoch(), 3);
     assert!(!has(&world, copy, uncommitted));
 }
+
+#[test]
+fn a_former_standalone_server_gets_a_snapshot_from_a_leader_without_tokens() {
+    let (mut world, [leader, a, b]) = super::failures::ensemble_of();
+    world.crash(a, usize::MAX);
+    let zxid = world.propose(leader, "second").unwrap();
+    world.settle();
+    let disk = &mut world.nodes.get_mut(&a).unwrap().disk;
+    disk.lineage.continue_standalone(disk.last(), 7);
+    disk.history.push(crate::Proposal {
+        zxid,
+        txn: "standalone".into(),
+        ensemble: None,
+    });
+    // The others come from Apache ZooKeeper.
+    for id in [leader, b] {
+        world.crash(id, usize::MAX);
+        world.nodes.get_mut(&id).unwrap().disk.lineage = Default::default();
+    }
+    for ids in [&[leader, b][..], &[a]] {
+        ids.iter().for_each(|id| world.start(*id));
+        world.advance(5_000);
+    }
+    assert_eq!(world.node(a).disk.history, world.node(b).disk.history);
+}

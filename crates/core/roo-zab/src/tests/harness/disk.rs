@@ -30,13 +30,13 @@ pub(crate) struct Disk {
     /// configuration.
     pub(crate) has_served: bool,
     pub(super) commit_mark: Zxid,
-    pub(super) lineage: Lineage,
+    pub(crate) lineage: Lineage,
     pub(super) witnessed: WitnessedZxids,
     pub(crate) recovering: Option<Recovering>,
 }
 
 impl Disk {
-    pub(super) fn last(&self) -> Zxid {
+    pub(crate) fn last(&self) -> Zxid {
         let last = self.history.last().map_or(Zxid::ZERO, |record| record.zxid);
         last.max(self.snapshot)
     }
