@@ -627,6 +627,22 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
+    async fn beyond_the_limit_a_new_caller_replaces_a_shared_session() {
+        let gateway = gateway();
+        let cell = |nth: usize| {
+            let caller = caller(&format!("10.0.{}.{}:1", nth / 200, nth % 200));
+            gateway.shared_session_cell(caller.session_key())
+        };
+        let cells: Vec<_> = (0..=SHARED_SESSIONS_MAX).map(cell).collect();
+        let is_dropped = |it: &&Arc<_>| Arc::strong_count(it) == 1;
+        assert_eq!(cells.iter().filter(is_dropped).count(), 1);
+        assert!(Arc::ptr_eq(
+            &cell(SHARED_SESSIONS_MAX),
+            &cells[SHARED_SESSIONS_MAX]
+        ));
+    }
+
+    #[tokio::test]
     async fn long_texts_do_not_keep_others_waiting() {
         let gateway = gateway();
         let (other, done) = mpsc::channel();

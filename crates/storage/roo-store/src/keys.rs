@@ -24,7 +24,9 @@ pub enum ParseKeysError {
     Cipher,
     #[error("there is no key: {EXPECTED}")]
     Empty,
-    #[error("there are more than {MAX_KEYS} keys")]
+    #[error(
+        "there are more than {MAX_KEYS} keys: remove those that no file or backup needs any more"
+    )]
     TooMany,
 }
 

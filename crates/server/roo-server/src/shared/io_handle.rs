@@ -39,6 +39,13 @@ pub struct ConnectionKey {
 const GENERATION_MASK: u32 = 0xFF_FFFF;
 
 impl ConnectionKey {
+    /// The generation of a thread's next connection. It fits into a [`ConnId`], and is never 0, which
+    /// marks a free slot.
+    #[must_use]
+    pub const fn next_generation(last: u32) -> u32 {
+        last % GENERATION_MASK + 1
+    }
+
     /// The connection's id for the replica.
     #[must_use]
     pub const fn conn(self) -> ConnId {
@@ -347,6 +354,20 @@ pub const NO_SESSION: SessionId = SessionId(0);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_keep_their_keys_when_the_generation_wraps_around() {
+        let (io, slot, mut generation) = (3, 7, GENERATION_MASK - 1);
+        for expected in [GENERATION_MASK, 1, 2] {
+            generation = ConnectionKey::next_generation(generation);
+            let key = ConnectionKey {
+                io,
+                slot,
+                generation,
+            };
+            assert_eq!((generation, ConnectionKey::of(key.conn())), (expected, key));
+        }
+    }
 
     #[test]
     fn closing_all_sessions_includes_one_the_thread_does_not_know_yet() {

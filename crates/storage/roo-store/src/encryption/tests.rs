@@ -235,6 +235,14 @@ fn plain_files_and_those_of_several_keys_are_one_history() {
 }
 
 #[test]
+fn a_key_beyond_the_limit_is_refused_instead_of_being_ignored() {
+    let lines: Vec<String> = (0..=100).map(|it| format!("{it:064x}")).collect();
+    let parse = |count: usize| Keys::parse(&lines[..count].join("\n")).map(|it| it.ids().count());
+    assert_eq!(parse(100), Ok(100));
+    assert_eq!(parse(101), Err(crate::keys::ParseKeysError::TooMany));
+}
+
+#[test]
 fn only_whole_keys_are_accepted_and_errors_do_not_show_them() {
     let key = generate().unwrap();
     let text = format!("# the newest\n\n  {key}  \r\n{}\n", "Ab".repeat(KEY_LEN));

@@ -46,6 +46,26 @@ fn a_few_directories_stay_and_the_oldest_goes() {
 }
 
 #[test]
+fn large_directories_go_sooner_but_the_newest_stays() {
+    let (disk, root) = (crate::disk::OsDisk, tempfile::tempdir().unwrap());
+    let dir = DataDir::open(&disk, root.path(), root.path(), true).unwrap();
+    let mut removed = Vec::new();
+    for day in 1..=2 {
+        let mut kept = ReplacedFiles::new(&disk, &dir, Reason::Replaced, &date(day)).unwrap();
+        // A sparse file, which takes no space.
+        let write = |path: &Path| {
+            let file = std::fs::File::create(path).unwrap();
+            file.set_len(MAX_OLDER_BYTES + 1).at("write", path)
+        };
+        kept.logs.write_file(&disk, "log.1", write).unwrap();
+        kept.remove_older(&disk, |path| removed.push(path.to_owned()))
+            .unwrap();
+    }
+    let name = format!("version-2.replaced-{}", date(1));
+    assert_eq!(removed, [root.path().join(name)]);
+}
+
+#[test]
 fn directories_of_operators_stay_and_one_that_cannot_go_keeps_no_other() {
     let disk = SimDisk::new();
     let names = [

@@ -260,7 +260,7 @@ impl Sockets {
         stats: ConnectionStats,
         now: Time,
     ) {
-        self.generation = self.generation % 0xFF_FFFF + 1;
+        self.generation = ConnectionKey::next_generation(self.generation);
         let entry = self.connections.vacant_entry();
         let (slot, peer) = (entry.key(), stats.peer);
         if let Err(error) = stream.register(&self.registry, slot) {
