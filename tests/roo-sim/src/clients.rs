@@ -1,13 +1,13 @@
 //! Simulated clients: sessions that connect, move between servers, expire, write, read and watch
 //! like real clients. Every reply and watch event is checked against what the client may see.
 
+mod requests;
 mod server_status;
 mod subscriber;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use roo_proto::ensemble::Ensemble;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::jute::{self, Reader};
@@ -17,11 +17,8 @@ use roo_replica::event::ConnId;
 
 use crate::fact::Entry;
 use crate::oracle::SentRequest;
-use crate::sessions::EPHEMERALS;
-use crate::world::{SimEvent, World, ensembles};
+use crate::world::{SimEvent, World};
 
-/// The number of paths that clients write to.
-const PATHS: u64 = 5;
 const XID_SET_WATCHES: i32 = -8;
 const XID_EVENT: i32 = -1;
 const XID_PING: i32 = -2;
@@ -78,6 +75,9 @@ struct PendingRequest {
     asked: SentRequest,
     watches: bool,
     sent_at: u64,
+    /// With `readMode=leader`: a write that the leader of its epoch had committed before the request.
+    /// A server in that epoch must show it.
+    committed: Zxid,
 }
 
 /// The two directions of a connection.
@@ -454,6 +454,7 @@ impl World {
             asked,
             watches,
             sent_at,
+            committed,
         }) = client.asked.pop_front()
         else {
             return Err(format!("an answer {xid} to nothing"));
@@ -482,6 +483,11 @@ impl World {
             }
             match history {
                 Some(history) => self.oracle.read_alone(&asked, zxid, data, history)?,
+                None if zxid < committed && zxid.epoch() == committed.epoch() => {
+                    return Err(format!(
+                        "{asked:?} is answered at {zxid}, behind its leader"
+                    ));
+                }
                 None => self.oracle.read(&asked, zxid, data)?,
             }
             if watches && code == ErrorCode::OK {
@@ -490,120 +496,6 @@ impl World {
             }
         }
         Ok(())
-    }
-
-    fn ask(&mut self, at: usize) {
-        let path = format!("/p{}", self.rng.below(PATHS));
-        let unique = self.next_entry.to_be_bytes();
-        // With odd seeds, every other write is one of ClickHouse Keeper's.
-        let is_keepers = self.next_entry.is_multiple_of(2) && !self.options.seed.is_multiple_of(2);
-        self.next_entry += 1;
-        let mut body = Vec::new();
-        let mut watches = false;
-        let mut target = path.clone();
-        let is_changing = self.options.reconfigurations > 0;
-        let op = match self.rng.below(100) {
-            _ if is_changing && self.rng.chance(20) => {
-                target = path::CONFIG.to_owned();
-                jute::put_string(&mut body, &target);
-                jute::put_bool(&mut body, false);
-                op_code::GET_DATA
-            }
-            0..15 => {
-                put_create(&mut body, &path, &unique, 0);
-                if is_keepers {
-                    op_code::CREATE_IF_NOT_EXISTS
-                } else {
-                    op_code::CREATE
-                }
-            }
-            15..35 => {
-                put_set(&mut body, &path, &unique);
-                op_code::SET_DATA
-            }
-            35..45 => {
-                jute::put_string(&mut body, &path);
-                jute::put_i32(&mut body, -1);
-                if is_keepers {
-                    op_code::REMOVE_RECURSIVE
-                } else {
-                    op_code::DELETE
-                }
-            }
-            45..60 => {
-                target = format!("{EPHEMERALS}{at}-{}", self.rng.below(3));
-                put_create(&mut body, &target, &unique, 1);
-                op_code::CREATE
-            }
-            60..65 => {
-                put_multi(&mut body, &path, &unique);
-                op_code::MULTI
-            }
-            65..70 => {
-                jute::put_string(&mut body, &path);
-                op_code::SYNC
-            }
-            70 if self.is_stormy => op_code::CLOSE_SESSION,
-            _ => {
-                watches = self.rng.chance(400);
-                if self.rng.chance(300) {
-                    target = format!("{EPHEMERALS}{}-{}", self.rng.below(4), self.rng.below(3));
-                }
-                jute::put_string(&mut body, &target);
-                jute::put_bool(&mut body, watches);
-                op_code::GET_DATA
-            }
-        };
-        self.send_request(at, op, target, watches, &body);
-    }
-
-    fn send_request(&mut self, at: usize, op: i32, path: String, watches: bool, body: &[u8]) {
-        let answered = self.oracle.answered;
-        let quorum = self.options.quorum_reads;
-        let client = &mut self.clients[at];
-        let Some(conn) = client.conn else {
-            return;
-        };
-        client.next_xid += 1;
-        if op == op_code::SYNC && !client.is_read_only {
-            client.synced = answered;
-        }
-        let asked = SentRequest {
-            session: client.session,
-            xid: client.next_xid,
-            op,
-            path,
-            floor: answered,
-            must_see: if quorum && !client.is_read_only {
-                answered
-            } else {
-                client.synced
-            },
-        };
-        let packet = request(client.next_xid, op, body);
-        client.asked.push_back(PendingRequest {
-            asked,
-            watches,
-            sent_at: self.now,
-        });
-        self.send_up(conn, packet);
-    }
-
-    /// Lets a random client request a reconfiguration.
-    pub(crate) fn ask_to_reconfigure(&mut self, known: &Ensemble, next: &Ensemble) {
-        let is_ready = |client: &&usize| {
-            let client = &self.clients[**client];
-            client.is_connected && !client.is_read_only
-        };
-        let all: Vec<usize> = (0..self.clients.len()).collect();
-        let ready: Vec<usize> = all.iter().filter(is_ready).copied().collect();
-        if ready.is_empty() {
-            return;
-        }
-        let at = self.rng.pick(&ready);
-        let body = ensembles::request(&mut self.rng, known, next);
-        let path = path::CONFIG.to_owned();
-        self.send_request(at, op_code::RECONFIG, path, false, &body);
     }
 }
 
@@ -624,34 +516,6 @@ fn request(xid: i32, op: i32, body: &[u8]) -> Vec<u8> {
     jute::put_i32(&mut out, op);
     out.extend_from_slice(body);
     out
-}
-
-fn put_create(out: &mut Vec<u8>, path: &str, data: &[u8], flags: i32) {
-    jute::put_string(out, path);
-    jute::put_buffer(out, Some(data));
-    jute::put_count(out, 1);
-    jute::put_i32(out, 31);
-    jute::put_string(out, "world");
-    jute::put_string(out, "anyone");
-    jute::put_i32(out, flags);
-}
-
-fn put_set(out: &mut Vec<u8>, path: &str, data: &[u8]) {
-    jute::put_string(out, path);
-    jute::put_buffer(out, Some(data));
-    jute::put_i32(out, -1);
-}
-
-fn put_multi(out: &mut Vec<u8>, path: &str, data: &[u8]) {
-    for path in [path, "/p0"] {
-        jute::put_i32(out, op_code::SET_DATA);
-        jute::put_bool(out, false);
-        jute::put_i32(out, -1);
-        put_set(out, path, data);
-    }
-    jute::put_i32(out, -1);
-    jute::put_bool(out, true);
-    jute::put_i32(out, -1);
 }
 
 #[cfg(test)]
@@ -692,6 +556,7 @@ mod tests {
             asked,
             watches,
             sent_at: 0,
+            committed: Zxid::ZERO,
         });
         world
     }

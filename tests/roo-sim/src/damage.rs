@@ -15,11 +15,12 @@ use roo_store::state_file::{self, StoredState};
 use roo_store::{file_name, meta};
 use roo_zab::weight;
 
+use crate::fact::Entry;
 use crate::faults::Fault;
 use crate::invariants::is_quorum;
 use crate::options::Options;
 use crate::process::Process;
-use crate::storage::{ROOT, version_dir};
+use crate::storage::{ROOT, record, version_dir};
 use crate::world::{SimEvent, World};
 
 /// A kind of silent damage.
@@ -74,6 +75,10 @@ pub struct DiskHealth {
     pub is_damaged: bool,
     /// Whether this disk was ever damaged. A file that no start has needed yet may still be.
     pub was_damaged: bool,
+    /// Whether a power failure may have left a hole in a log whose durable mark is gone.
+    pub may_have_hole: bool,
+    /// How often this disk was damaged.
+    pub faults: u64,
     /// Whether there is damage that no start has seen.
     is_unseen: bool,
     /// Whether the damage is one that only witnesses can show.
@@ -83,6 +88,8 @@ pub struct DiskHealth {
     /// Whether the server has run standalone, and hasn't served as a member since. Its last epoch then
     /// counts as another timeline's (ADR 0056).
     pub has_run_standalone: bool,
+    /// Whether it has also written records in that time.
+    has_own_records: bool,
     /// Whether its tree has ever differed from the right one.
     pub had_wrong_tree: bool,
     /// Whether the server has ever served with this disk.
@@ -133,7 +140,7 @@ impl DiskHealth {
             return false;
         }
         (self.is_rolled_back, self.is_restored, self.needs_list) = (false, false, false);
-        self.has_run_standalone = false;
+        (self.has_run_standalone, self.has_own_records) = (false, false);
         std::mem::replace(&mut self.is_damaged, false)
     }
 }
@@ -209,10 +216,16 @@ impl World {
         if !self.tolerates_damage(server) {
             return;
         }
+        let keeps_disk = self.rng.chance(300);
+        self.empty_directories(server, keeps_disk);
+    }
+
+    /// Replaces a server's disk or, if it `keeps_disk`, does what `roo recover --rejoin` does.
+    pub(crate) fn empty_directories(&mut self, server: usize, keeps_disk: bool) {
         self.say(|_| format!("server {} loses its disk", server + 1));
         self.crash(server);
         let process = &mut self.servers[server];
-        process.storage.wipe();
+        process.storage.wipe(keeps_disk);
         process.health = DiskHealth::new(false);
         process.health.needs_list = true;
         self.counts.reach("lost disk");
@@ -286,6 +299,7 @@ impl World {
         let process = &mut self.servers[server];
         (process.health.is_damaged, process.health.is_unseen) = (true, true);
         process.health.was_damaged = true;
+        process.health.faults += 1;
         let life = process.life;
         if self.options.apache_links > 0 {
             // Apache's leaders don't wait until a forgotten promise has expired.
@@ -302,8 +316,10 @@ impl World {
     /// Picks a file; the newest log more often than the others.
     fn pick_file(&mut self, server: usize, disk: &SimDisk) -> Option<(PathBuf, Vec<u8>)> {
         let mut files = live_files(disk);
-        if self.servers[server].health.is_unopened_copy {
-            // A copied directory without its own `roo.state` looks like one of another program.
+        let health = &self.servers[server].health;
+        if health.is_unopened_copy || health.has_own_records {
+            // A copied directory without its own `roo.state` looks like one of another program. Only
+            // that file tells a standalone server's records from the ensemble's.
             files.retain(|(path, _)| !path.ends_with(state_file::NAME));
         }
         // A directory without both metadata files looks like one of another program, too.
@@ -357,6 +373,19 @@ impl World {
         Some(())
     }
 
+    /// Damages one file in a way that needs no old copy of it.
+    pub(crate) fn damage_any_file(&mut self, server: usize) -> Option<()> {
+        self.write_back(server);
+        let damage = self.rng.pick(&[
+            Damage::FlippedBit,
+            Damage::ZeroedSector,
+            Damage::CutFile,
+            Damage::LostFile,
+            Damage::UnreadableSector,
+        ]);
+        self.damage_file(server, damage)
+    }
+
     fn lose_log_directory(&mut self, server: usize) -> Option<()> {
         self.options.has_log_dir.then_some(())?;
         self.crash(server);
@@ -380,13 +409,33 @@ impl World {
         };
         let Process { id, storage, .. } = &mut self.servers[server];
         storage.host.is_quorum_serving = false;
-        if storage.start(*id, &options, &mut self.rng).is_ok() {
+        if let Ok(found) = storage.start(*id, &options, &mut self.rng) {
             self.counts.reach("standalone start");
+            // Data that began on a standalone server looks like that of one that grows into an ensemble.
+            let has_members_data = found.node.opened.replayed.last.epoch() > 0;
+            if options.clients == 0 && has_members_data && found.node.has_disk_space {
+                self.write_standalone(server);
+            }
         }
-        storage.stop();
+        self.servers[server].storage.stop();
         self.servers[server].health.has_run_standalone = true;
         self.end_on_disk(server);
         Some(())
+    }
+
+    /// May append records that no leader has proposed.
+    fn write_standalone(&mut self, server: usize) {
+        let process = &mut self.servers[server];
+        let Some(store) = process.storage.idle_store() else {
+            return;
+        };
+        for _ in 0..self.rng.pick(&[0, 1, 30]) {
+            let (zxid, id) = (store.last().next(), self.next_entry);
+            self.next_entry += 1;
+            store.append(zxid, &record(Entry { zxid, id }, 0));
+            process.health.has_own_records = true;
+            _ = store.write().and_then(|()| store.sync());
+        }
     }
 
     fn restore_file(&mut self, server: usize) -> Option<()> {

@@ -9,6 +9,9 @@ use roo_zab::{Event, Zab};
 use crate::invariants::is_quorum;
 use crate::world::{SimEvent, World};
 
+/// The ways in which a disk fails.
+pub const DISK_ERRORS: [io::ErrorKind; 2] = [io::ErrorKind::StorageFull, io::ErrorKind::Other];
+
 /// A fault or its repair. Servers are counted from 0.
 #[derive(Clone, Debug)]
 pub enum Fault {
@@ -46,6 +49,10 @@ pub enum Fault {
     Wipe,
     /// A server writes a snapshot and purges old files.
     Snapshot,
+    /// A server begins to check its files.
+    Scrub,
+    /// An operator ends a client's session.
+    KillSession,
     /// An operator changes the ensemble.
     Reconfigure,
     /// An operator transfers the leadership.
@@ -74,6 +81,8 @@ impl World {
             Fault::Wipe,
             Fault::Transfer,
             Fault::WrongTree,
+            Fault::Scrub,
+            Fault::KillSession,
         ] {
             self.schedule_next(fault);
         }
@@ -95,6 +104,8 @@ impl World {
             Fault::WrongTree => options.wrong_trees,
             Fault::Copy if options.rot > 0 => 2_000,
             Fault::Snapshot => options.snapshots,
+            Fault::Scrub => options.scrubs,
+            Fault::KillSession => options.session_kills,
             Fault::Reconfigure => options.reconfigurations,
             // Apache's packets have no room for the list in a learner's configuration.
             Fault::Relist if options.apache_links > 0 => 0,
@@ -142,9 +153,7 @@ impl World {
             Fault::Skew => self.skew(),
             Fault::DiskFailure => {
                 let server = self.rng.index(self.servers.len());
-                let kind = self
-                    .rng
-                    .pick(&[io::ErrorKind::StorageFull, io::ErrorKind::Other]);
+                let kind = self.rng.pick(&DISK_ERRORS);
                 let step = self.rng.below(8);
                 let disk = &self.servers[server].storage.host.disk;
                 disk.fail_from(disk.steps() + step, kind);
@@ -162,6 +171,8 @@ impl World {
                 }
             }
             Fault::Snapshot => self.take_snapshot(),
+            Fault::Scrub => self.begin_scrub(),
+            Fault::KillSession => self.kill_session(),
             Fault::Reconfigure => self.reconfigure(),
             Fault::Relist => self.relist(),
             Fault::Wipe => self.wipe(),

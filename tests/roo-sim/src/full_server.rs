@@ -3,6 +3,7 @@
 //! here in one thread.
 
 mod read_index;
+pub mod snapshots;
 pub mod subscribers;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,8 +17,7 @@ use roo_proto::path;
 use roo_proto::reply::decode::ReplyHeader;
 use roo_proto::reply::{self, EventType};
 use roo_proto::request::Request;
-use roo_proto::settings::ReadMode;
-use roo_proto::txn::{self, TxnHeader};
+use roo_proto::txn::TxnHeader;
 use roo_replica::effect::{ClientEffect, CloseReason, Deliveries, Effect, OrderedRead};
 use roo_replica::event::{ConnId, Connect, Event};
 use roo_replica::lease::Lease;
@@ -29,8 +29,6 @@ use roo_replica::{Config, Replica, Role};
 use roo_state::acl_table::AclId;
 use roo_state::prepare::PrepareRules;
 use roo_state::read::{self, Reader};
-use roo_state::rules::Rules;
-use roo_state::snapshot;
 use roo_state::state::{Change, State};
 use roo_state::watch::{WatchTable, WatcherId};
 
@@ -40,12 +38,10 @@ use crate::clients::frames;
 use crate::injected_bugs::BugLocation;
 use crate::options::Options;
 use crate::oracle::{NodeChange, TxnEffect};
-use crate::storage::LoadedHistory;
 use subscribers::Subscribers;
 
 /// Longest string or buffer in a request.
 const MAX_FIELD: usize = 1 << 16;
-const HASH_SEED: u64 = 7;
 
 /// An action that a server requests; the world executes them in order.
 #[derive(Debug)]
@@ -159,65 +155,6 @@ pub struct FullServer {
     effects: Vec<Effect>,
 }
 
-/// The state of a new server, as in a snapshot.
-pub fn initial_state() -> Vec<u8> {
-    snapshot_of(&mut State::new(Rules::default(), HASH_SEED))
-}
-
-fn snapshot_of(state: &mut State) -> Vec<u8> {
-    let mut out = Vec::new();
-    let id = state.begin_snapshot(&mut out).id;
-    while !state.snapshot_slice(id, 1000, usize::MAX, &mut out) {}
-    out
-}
-
-/// Rebuilds the state from a snapshot and the records after it; also returns what each record did.
-/// A history that isn't verified may have gaps, and is replaced before anything is served.
-pub fn rebuild(
-    found: &LoadedHistory,
-    is_verified: bool,
-    checks_digests: bool,
-) -> Result<(State, Vec<(Zxid, TxnEffect)>), String> {
-    let mut source = &found.state[..];
-    let rules = Rules {
-        // Small, so that changes are evicted.
-        change_buffer_bytes: 32 * 1024,
-        // Changes expire when a wall clock jumps.
-        change_buffer_age_ms: 3_600_000,
-        ..Rules::default()
-    };
-    let mut state =
-        snapshot::load(&mut source, rules, HASH_SEED).map_err(|error| error.to_string())?;
-    state.set_last_zxid(found.base);
-    state.start_change_buffer(found.base, found.base.0.cast_unsigned());
-    let mut effects = Vec::new();
-    let mut changes = Vec::new();
-    for record in &found.records {
-        let (header, txn, digest) = txn::decode_record(record).map_err(|e| e.to_string())?;
-        changes.clear();
-        let op = txn.op();
-        let applied = state.apply(&header, txn, &mut changes);
-        if let Some(digest) = digest.filter(|_| checks_digests)
-            && digest.tree_digest.cast_unsigned() != state.digest()
-        {
-            return Err(format!(
-                "the digest of record {} does not match",
-                header.zxid
-            ));
-        }
-        let mut effect = TxnEffect::new(&header, op, applied.first_error());
-        changes.retain(is_of_clients);
-        effect.changes = changes.iter().map(|c| changed(&state, c)).collect();
-        effect.digest = (checks_digests && !changes.is_empty()).then(|| state.digest());
-        effects.push((header.zxid, effect));
-    }
-    let orphans = state.repair_after_load();
-    if is_verified && !orphans.is_empty() {
-        return Err(format!("ephemerals of unknown sessions: {orphans:?}"));
-    }
-    Ok((state, effects))
-}
-
 impl FullServer {
     /// The settings of the replica of server `me`, in the run `life` of its process.
     pub fn config(options: &Options, me: i64, life: u64) -> Config {
@@ -229,7 +166,14 @@ impl FullServer {
                 reconfig_enabled: options.reconfigurations > 0,
                 ..PrepareRules::default()
             },
-            reaper: ReaperRules::default(),
+            reaper: match options.has_expiring_nodes {
+                true => ReaperRules {
+                    check_interval_ms: options.tick_ms,
+                    max_never_used_ms: 100,
+                    ..ReaperRules::default()
+                },
+                false => ReaperRules::default(),
+            },
             snap_count: options.snap_count,
             scales_snap_count: false,
             snap_size_limit_bytes: 0,
@@ -237,11 +181,7 @@ impl FullServer {
             max_field_bytes: MAX_FIELD,
             session_keys: session_keys(options.seed, me, life),
             seed: options.seed ^ life,
-            read_mode: if options.quorum_reads {
-                ReadMode::Quorum
-            } else {
-                ReadMode::Local
-            },
+            read_mode: options.read_mode,
             min_voters: 1,
             leader_serves: true,
             local_sessions: options.local_sessions,
@@ -441,7 +381,7 @@ impl FullServer {
 
     /// The state as bytes.
     pub fn snapshot(&mut self) -> Vec<u8> {
-        snapshot_of(&mut self.state)
+        snapshots::snapshot_of(&mut self.state)
     }
 
     /// A client connects.
@@ -606,8 +546,9 @@ impl Deliveries for Sink<'_> {
         self.watches.fire(
             change,
             &mut |watchers, event: EventType, path: &str, _: AclId| {
-                let all = watchers.iter().map(|it| ConnId(it.0.into()));
-                for conn in all.filter(|it| conns.contains_key(it)) {
+                // The order of the watchers can depend on a hash, which the seed doesn't decide.
+                let all = conns.keys().copied();
+                for conn in all.filter(|it| watchers.contains(&watcher(*it))) {
                     let mut out = Vec::new();
                     reply::watch_event(&mut out, zxid, event, path);
                     acts.push(Action::ToClient(conn, out));

@@ -396,7 +396,7 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             ..with_clients
         },
         BugLocation::Answers => Options {
-            quorum_reads: true,
+            read_mode: roo_proto::settings::ReadMode::Quorum,
             clients: 5,
             batch_us: 10_000,
             ..with_clients
@@ -465,7 +465,7 @@ fn link_options(place: BugLocation, plain: Options) -> Options {
             ..busy
         },
         BugLocation::Zab(Bug::StaleReadIndex) => Options {
-            quorum_reads: true,
+            read_mode: roo_proto::settings::ReadMode::Quorum,
             connection_stalls: 10_000,
             ..busy
         },

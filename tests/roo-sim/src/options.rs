@@ -4,6 +4,7 @@
 
 use roo_proto::ensemble::MemberRole;
 use roo_proto::ids::ServerId;
+use roo_proto::settings::ReadMode;
 use roo_replica::LocalSessions;
 
 use crate::damage::Damage;
@@ -87,6 +88,12 @@ pub struct Options {
     /// Whether every server is marked as new when it starts for the first time.
     pub are_marked_new: bool,
     pub snapshots: u64,
+    /// Whether the tree keeps changing while a server writes it to a snapshot.
+    pub slices_snapshots: bool,
+    /// Passes in which a running server checks and repairs its files.
+    pub scrubs: u64,
+    /// Whether observers write logs and snapshots (`syncEnabled`).
+    pub observers_keep_logs: bool,
     /// How many bytes of records after the commit mark a start leaves unapplied.
     pub max_unapplied_bytes: usize,
     /// How many bytes of records may wait for a learner's disk before the leader has to wait.
@@ -99,7 +106,7 @@ pub struct Options {
     pub has_log_dir: bool,
     /// How many starts find only the files that Apache ZooKeeper writes, per mille.
     pub migrations: u64,
-    /// Whether logs and snapshots are encrypted; never drawn.
+    /// Whether logs and snapshots are encrypted. Never drawn, because nonces don't come from the seed.
     pub are_files_encrypted: bool,
     /// Reconfigurations that an operator requests.
     pub reconfigurations: u64,
@@ -121,8 +128,11 @@ pub struct Options {
     pub has_idle_clients: bool,
     /// How often a client sleeps until its session expires but keeps its connection, per mille of its turns.
     pub client_sleeps: u64,
-    /// Whether reads need a read index from the leader (`readMode=quorum`).
-    pub quorum_reads: bool,
+    /// Sessions that an operator ends.
+    pub session_kills: u64,
+    /// Whether clients also create containers and TTL nodes.
+    pub has_expiring_nodes: bool,
+    pub read_mode: ReadMode,
     /// Records between two snapshots (`snapCount`).
     pub snap_count: u64,
     /// Whether there are sessions that only one server knows.
@@ -162,6 +172,8 @@ pub enum Groups {
     Even,
     /// By groups; the first voter weighs 2, the last one 0.
     Weighted,
+    /// By groups; only the first voter has a weight, so it's a quorum by itself.
+    Sole,
 }
 
 impl Options {
@@ -206,6 +218,7 @@ impl Options {
         options.draw_deployment(&mut rng);
         options.clean_stops = rng.pick(&[0, 0, 700]);
         options.damaged_transfers = rng.pick(&[0, 0, 200]);
+        options.draw_features(&mut rng);
         options.be_reasonable();
         options
     }
@@ -218,7 +231,7 @@ impl Options {
             voters: 1,
             observers: 0,
             clients: 3,
-            quorum_reads: false,
+            read_mode: ReadMode::Local,
             max_hold_us: drawn.max_hold_us,
             ..drawn.plain_with_knobs()
         }
@@ -296,6 +309,21 @@ impl Options {
         }
         if rng.chance(200) {
             (self.spares, self.are_spares_unlisted) = (1, true);
+        }
+    }
+
+    /// Which of the less common features are in use.
+    fn draw_features(&mut self, rng: &mut Rng) {
+        self.scrubs = rng.pick(&[0, if self.rot > 0 { 10_000 } else { 1_000 }]);
+        self.slices_snapshots = rng.chance(500);
+        self.session_kills = rng.pick(&[0, 0, 0, 500]);
+        self.has_expiring_nodes = rng.chance(200);
+        self.observers_keep_logs = self.is_changing() || rng.chance(700);
+        if rng.chance(150) {
+            self.read_mode = ReadMode::Leader;
+        }
+        if self.groups != Groups::Off && rng.chance(250) {
+            self.groups = Groups::Sole;
         }
     }
 
@@ -395,10 +423,8 @@ impl Options {
         self.reconfigurations > 0 || self.relistings > 0
     }
 
-    /// The same options without reconfigurations, lost or damaged disks, lasting faults, groups, local
-    /// sessions, read-only servers, batches, held proposals, Apache's packets, firewalls, short epochs, early
-    /// snapshots, sleeping clients, small limits, log directories, migrations, clean stops and damaged
-    /// transfers.
+    /// The same options for a fixed ensemble with intact files: without the less common faults and
+    /// features, and without small limits.
     pub const fn plain(mut self) -> Self {
         self.reconfigurations = 0;
         self.relistings = 0;
@@ -428,6 +454,10 @@ impl Options {
         self.clean_stops = 0;
         self.damaged_transfers = 0;
         self.are_spares_unlisted = false;
+        self.scrubs = 0;
+        self.session_kills = 0;
+        self.has_expiring_nodes = false;
+        self.observers_keep_logs = true;
         self
     }
 
@@ -533,7 +563,15 @@ impl Options {
             spare_role: None,
             groups: Groups::Off,
             clients: rng.pick(&[0, 2, 3, 5]),
-            quorum_reads: rng.chance(300),
+            read_mode: match rng.chance(300) {
+                true => ReadMode::Quorum,
+                false => ReadMode::Local,
+            },
+            session_kills: 0,
+            has_expiring_nodes: false,
+            slices_snapshots: false,
+            scrubs: 0,
+            observers_keep_logs: true,
             snap_count: rng.pick(&[10, 50, 100_000]),
             local_sessions: LocalSessions::Off,
             read_only_after_ms: None,

@@ -1,7 +1,7 @@
 //! Checks what clients are told against what was committed. Every reply carries the zxid at which
 //! it's true, so each can be checked on its own, in linear time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, Zxid};
@@ -79,6 +79,8 @@ pub struct Oracle {
     last_cxid: BTreeMap<SessionId, i32>,
     /// The sessions that have expired since the leases were last checked.
     pub expired: Vec<SessionId>,
+    /// The sessions that an operator wants to end.
+    pub killed: BTreeSet<SessionId>,
     /// When the last successful write of each session was sent, in microseconds.
     pub written_at: BTreeMap<SessionId, u64>,
     /// The last write that was answered.
@@ -123,7 +125,7 @@ impl Oracle {
                 }
                 if effect.op == op_code::CLOSE_SESSION {
                     self.ended.insert(effect.session, zxid);
-                    if effect.cxid == 0 {
+                    if effect.cxid == 0 && !self.killed.contains(&effect.session) {
                         self.expired.push(effect.session);
                     }
                 }

@@ -21,9 +21,11 @@ use roo_zab::{Effect, Event, Zab};
 
 use crate::damage::DiskHealth;
 use crate::fact::Entry;
+use crate::full_server::snapshots::SlicedSnapshot;
 use crate::full_server::{Action, FullServer};
 use crate::options::Options;
 use crate::storage::{StartupState, Storage};
+use crate::world::scrubs::Scrub;
 
 /// A clock that runs too fast or too slow: local time is a linear function of the world's time.
 #[derive(Clone, Copy, Debug)]
@@ -156,6 +158,10 @@ pub struct Process {
     /// With the bug of ZOOKEEPER-3144: the zxid and the number of transactions at which a snapshot
     /// began. Its content is that of its end.
     pub fuzzy: Option<(Zxid, usize)>,
+    /// The snapshot that is being written while the tree changes, with the zxid and the number of
+    /// transactions at which it began.
+    pub slicing: Option<(SlicedSnapshot, Zxid, usize)>,
+    pub scrub: Option<Scrub>,
     /// Snapshots being received.
     pub receiving: BTreeMap<LinkId, IncomingSnapshot>,
     /// Snapshots being sent.
@@ -201,6 +207,8 @@ impl Process {
             durable: Vec::new(),
             deadline: None,
             fuzzy: None,
+            slicing: None,
+            scrub: None,
             receiving: BTreeMap::new(),
             sending: BTreeMap::new(),
             promised: 0,
@@ -252,6 +260,11 @@ impl Process {
             Role::Looking => None,
             Role::Leading { epoch } | Role::Learning { epoch, .. } => Some(epoch),
         }
+    }
+
+    /// Whether the server serves in a later epoch than that of an entry, and without it.
+    pub fn has_dropped(&self, entry: Entry) -> bool {
+        self.epoch() > Some(entry.zxid.epoch()) && !self.log.contains(&entry)
     }
 
     /// What waits for the disk.
@@ -321,7 +334,7 @@ impl Process {
         self.crash_in = None;
         self.role = Role::Looking;
         self.deadline = None;
-        self.fuzzy = None;
+        (self.fuzzy, self.slicing, self.scrub) = (None, None, None);
         self.receiving.clear();
         self.sending.clear();
         self.storage.stop();

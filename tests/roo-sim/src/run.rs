@@ -31,6 +31,9 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
         let mut world = World::new(options);
         world.is_verbose = is_verbose;
         storm_and_calm(&mut world);
+        if world.options.is_standalone {
+            world.restart_damaged_standalone();
+        }
         world
     })
 }
@@ -92,6 +95,9 @@ pub(crate) fn storm_and_calm(world: &mut World) {
         let next = world.now + 20_000;
         world.run_until(next);
         world.settle_lists();
+        // A reconfiguration from the storm may still replace the leader, whose proposal is then dropped.
+        let leader = world.leader().map(|at| &world.servers[at]);
+        asked.take_if(|entry| leader.is_some_and(|it| it.has_dropped(*entry)));
         if serves(world) && asked.is_none() {
             if world.clients.is_empty() {
                 asked = world.leader().and_then(|leader| world.propose(leader));

@@ -3,6 +3,8 @@
 //!
 //! In every third seed, only one link is slow, but slower than the writers, and the leader then hangs.
 
+use roo_proto::settings::ReadMode;
+
 use crate::options::Options;
 use crate::run::{Verdict, answers, judge, serves};
 use crate::world::World;
@@ -61,7 +63,7 @@ fn backlog_options(seed: u64) -> Options {
     Options {
         clients: 8,
         proposals: 15_000,
-        quorum_reads: false,
+        read_mode: ReadMode::Local,
         commit_log_bytes: 16_000,
         snap_count: 100_000,
         ..options(seed)

@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use roo_base::java_text::file_timestamp;
 use roo_node::cleanup::PurgePolicy;
 use roo_node::config::{MemberConfig, NodeConfig};
-use roo_node::start::{Environment, Node, OnDamage, Startup, TreeSummary, open_dir};
+use roo_node::start::{Environment, LoadedNode, Node, OnDamage, Startup, TreeSummary, open_dir};
 use roo_node::worker::{self, Completion, FatalError, Host, Step, StorageWorker, SyncGroup};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
@@ -23,11 +24,13 @@ use roo_replica::peer_message::proposal_of;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::file_name::Compression;
+use roo_store::file_name::{Compression, list_snapshots};
 use roo_store::history::{CheckedReader, HistoryReader};
 use roo_store::log::writer::LogOptions;
+use roo_store::retirement::retire;
 use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
+use roo_store::store::Store;
 use roo_zab::Event;
 use roo_zab::effect::{HistoryJob, HistoryPurpose};
 use roo_zab::event::History;
@@ -38,7 +41,7 @@ pub use self::formats::{
 };
 pub use self::host::SimHost;
 use crate::fact::Entry;
-use crate::full_server;
+use crate::full_server::snapshots;
 use crate::injected_bugs::BugLocation;
 use crate::options::Options;
 use crate::rng::Rng;
@@ -154,6 +157,8 @@ pub struct Storage {
     pub reads: BTreeMap<LinkId, LogRead>,
     /// Whether the last start found that the log directory had lost its files.
     pub has_lost_logs: bool,
+    /// The zxid of the last snapshot that has got its final name.
+    pub published: Option<Zxid>,
     /// Whether snapshots don't wait for the log.
     publishes_early: bool,
     /// The bug of ZOOKEEPER-2418: learners get whatever the log has.
@@ -173,7 +178,7 @@ impl std::fmt::Debug for Storage {
 impl Storage {
     /// Uses an empty disk.
     pub fn new(disk: SimDisk, options: &Options, configured: Arc<Ensemble>) -> Self {
-        let initial = (options.clients > 0).then(full_server::initial_state);
+        let initial = (options.clients > 0).then(snapshots::initial_state);
         let storage = Self {
             host: SimHost {
                 disk,
@@ -191,6 +196,7 @@ impl Storage {
             worker: None,
             prefills: false,
             has_lost_logs: false,
+            published: None,
             jobs: VecDeque::new(),
             queues: Default::default(),
             busy: Default::default(),
@@ -214,9 +220,13 @@ impl Storage {
             .replace(&Path::new(ROOT).join("initialize"), Some(&[]));
     }
 
-    /// Replaces the disk with an empty one, and loses the dynamic configuration. The process must be down.
-    pub fn wipe(&mut self) {
-        self.host.disk = SimDisk::new().with_keys(self.host.disk.keys().cloned());
+    /// Moves the data aside if the server `keeps_disk` and that works, or else replaces the disk with an
+    /// empty one. Loses the dynamic configuration. The process must be down.
+    pub fn wipe(&mut self, keeps_disk: bool) {
+        let (dir, date) = (self.host.data_dir(), file_timestamp(self.host.now));
+        if !keeps_disk || retire(&self.host.disk, &dir, &date).is_err() {
+            self.host.disk = SimDisk::new().with_keys(self.host.disk.keys().cloned());
+        }
         Arc::make_mut(&mut self.host.configured).version = 0;
     }
 
@@ -241,13 +251,53 @@ impl Storage {
         self.worker.as_mut()?.store().known_history()
     }
 
-    /// Starts a process on this disk.
-    pub fn start(
+    /// The store of a running server, if all its records are durable.
+    pub fn idle_store(&mut self) -> Option<&mut Store> {
+        let is_idle = self.busy[WORKER_LANE].is_none();
+        self.worker
+            .as_mut()
+            .filter(|_| is_idle)
+            .map(|it| it.store())
+    }
+
+    /// Whether a server runs, and writes logs and snapshots.
+    pub fn keeps_log(&self) -> bool {
+        self.worker.as_ref().is_some_and(StorageWorker::keeps_log)
+    }
+
+    pub fn has_snapshot(&self) -> bool {
+        let files = list_snapshots(&self.host.disk, &version_dir()).unwrap_or_default();
+        files.iter().any(|it| !it.temporary)
+    }
+
+    /// A copy of this machine as it would be if the process were killed now.
+    pub fn after_kill(&self, options: &Options) -> Self {
+        let configured = Arc::clone(&self.host.configured);
+        let mut copy = Self::new(SimDisk::new(), options, configured);
+        (copy.host.disk, copy.host.now) = (self.host.disk.after_kill(), self.host.now);
+        copy.host
+            .configured_next
+            .clone_from(&self.host.configured_next);
+        copy
+    }
+
+    /// Does what `roo recover --accept-data-loss` does with the files of a stopped server.
+    pub fn force(
         &mut self,
         me: ServerId,
         options: &Options,
         rng: &mut Rng,
-    ) -> Result<StartupState, StoreError> {
+    ) -> Result<(), StoreError> {
+        self.load(me, options, rng, OnDamage::Accept).map(drop)
+    }
+
+    fn load(
+        &mut self,
+        me: ServerId,
+        options: &Options,
+        rng: &mut Rng,
+        on_damage: OnDamage,
+    ) -> Result<(LoadedNode, LoadedHistory), StoreError> {
         // A server stops for good if it finds damage too often within an hour.
         self.host.now.0 += 3_600_000;
         let environment = Environment {
@@ -258,6 +308,7 @@ impl Storage {
         };
         let mut loaded = LoadedHistory {
             state: self.initial.clone(),
+            compares_digest: options.wrong_trees > 0,
             ..LoadedHistory::default()
         };
         let config = self.config(me, options);
@@ -267,14 +318,24 @@ impl Storage {
             &dir,
             config,
             environment,
-            OnDamage::Recover,
+            on_damage,
             &|_| false,
         )?;
         self.has_lost_logs = startup.lost_logs().is_some();
         if self.has_lost_logs && self.host.is_quorum_serving {
             startup.give_up_logs();
         }
-        let node = startup.load(&mut loaded)?;
+        Ok((startup.load(&mut loaded)?, loaded))
+    }
+
+    /// Starts a process on this disk.
+    pub fn start(
+        &mut self,
+        me: ServerId,
+        options: &Options,
+        rng: &mut Rng,
+    ) -> Result<StartupState, StoreError> {
+        let (node, loaded) = self.load(me, options, rng, OnDamage::Recover)?;
         let (node, worker) = node.finish(TreeSummary {
             nodes: loaded.entries.len(),
             is_untouched: loaded.entries.is_empty(),
@@ -300,7 +361,7 @@ impl Storage {
             endpoints: self.host.configured.endpoints(),
             reconfig_enabled: options.reconfigurations > 0,
             is_unlisted_observer: options.is_unlisted(me),
-            sync_enabled: true,
+            sync_enabled: options.observers_keep_logs,
             read_only_mode: options.read_only_after_ms.is_some(),
         };
         NodeConfig {
@@ -413,6 +474,7 @@ impl Storage {
             Work::Snapshot(generation, zxid, body) => {
                 if self.publication(generation, zxid) == Publication::Publish {
                     self.write_snapshot(zxid, &body)?;
+                    self.published = Some(zxid);
                     self.jobs.push_back(Job::Roll);
                     self.host.purge();
                     done.push(JobResult::Published(entries_of(&body)));

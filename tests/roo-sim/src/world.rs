@@ -9,6 +9,7 @@ pub(crate) mod ensembles;
 mod event_queue;
 mod flow_control;
 mod outboxes;
+pub mod scrubs;
 mod servers;
 mod starts;
 mod wires;
@@ -112,6 +113,16 @@ pub enum SimEvent {
     },
     /// A snapshot is queued for the disk; the replica may then take another.
     SnapshotEnded {
+        server: usize,
+        life: u64,
+    },
+    /// A server writes more of its own snapshot.
+    OwnSlice {
+        server: usize,
+        life: u64,
+    },
+    /// A server's scrub takes its next step.
+    Scrub {
         server: usize,
         life: u64,
     },
@@ -243,6 +254,9 @@ pub struct World {
     /// Whether a quorum has needed an empty voter that has the file `initialize`, or sends Apache's
     /// packets. No server can then tell an uncommitted end of its log from lost writes.
     has_trusted_empty_voter: bool,
+    /// Whether a server has kept its data but lost its cluster id, before all others had settled theirs.
+    /// If it leads, its new id may spread, and a server with the old one then sees another history.
+    has_lost_cluster_id_early: bool,
     /// Whether clients have stopped sending requests.
     pub is_quiet: bool,
     /// Whether the faults have gone beyond what the protocol promises to tolerate. That ends the run.
@@ -299,6 +313,7 @@ impl World {
             cluster_ids: BTreeMap::new(),
             has_two_histories: false,
             has_trusted_empty_voter: false,
+            has_lost_cluster_id_early: false,
             is_quiet: false,
             is_beyond_model: false,
             users: Users::default(),
@@ -365,6 +380,8 @@ impl World {
             SimEvent::ReadIndexConfirmed { server, .. } => (18, *server, 0),
             SimEvent::Batch { server, .. } => (19, *server, 0),
             SimEvent::HoldEnded { server } => (20, *server, 0),
+            SimEvent::OwnSlice { server, .. } => (24, *server, 0),
+            SimEvent::Scrub { server, .. } => (25, *server, 0),
             SimEvent::Workload => (9, 0, 0),
             SimEvent::Fault(_) => (10, 0, 0),
         };
@@ -452,6 +469,8 @@ impl World {
                     self.give_replica(server, ReplicaEvent::SnapshotEnded { is_written: true });
                 }
             }
+            SimEvent::OwnSlice { server, life } => self.write_slice(server, life),
+            SimEvent::Scrub { server, life } => self.continue_scrub(server, life),
             SimEvent::ReadIndexConfirmed { server, life, nth } => self.on_shown(server, life, nth),
             SimEvent::Batch { server, life } => self.on_batch(server, life),
             SimEvent::ClientTurn { client } => self.on_client_turn(client),
@@ -499,6 +518,11 @@ impl World {
         (0..self.servers.len())
             .filter(leading)
             .max_by_key(|at| self.servers[*at].epoch())
+    }
+
+    /// The latest epoch that a full server has led.
+    pub(crate) fn latest_epoch(&self) -> u32 {
+        self.led.iter().map(|(_, epoch)| *epoch).max().unwrap_or(0)
     }
 
     fn on_workload(&mut self) {

@@ -6,7 +6,7 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::op_code;
 use roo_replica::LocalSessions;
-use roo_replica::event::ConnId;
+use roo_replica::event::{ConnId, Event};
 use roo_replica::lease::Lease;
 use roo_zab::effect::Role;
 
@@ -106,6 +106,23 @@ impl World {
         };
         if let Err(what) = outcome {
             self.break_rule("sessions", what);
+        }
+    }
+
+    /// An operator asks any server to end a client's session.
+    pub(crate) fn kill_session(&mut self) {
+        let server = self.victim();
+        let sessions = Vec::from_iter(self.clients.iter().map(|it| it.session));
+        if self.servers[server].paused || sessions.is_empty() {
+            return;
+        }
+        let session = self.rng.pick(&sessions);
+        let full_server = self.servers[server].full_server();
+        if full_server.is_some_and(|it| it.state.sessions().contains_key(&session)) {
+            self.counts.reach("session killed");
+            self.oracle.killed.insert(session);
+            let (conn, xid) = (ConnId::NONE, 0);
+            self.give_replica(server, Event::SessionEnded { session, conn, xid });
         }
     }
 

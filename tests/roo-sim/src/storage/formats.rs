@@ -15,6 +15,7 @@ use roo_store::recovery::Loader;
 use roo_store::snapshot_file::SnapshotReader;
 
 use crate::fact::{Entry, FactHasher};
+use crate::full_server::snapshots::matches_digest;
 
 pub fn record(entry: Entry, filler: usize) -> Bytes {
     let mut payload = vec![0; 32 + filler];
@@ -126,6 +127,8 @@ pub struct LoadedHistory {
     pub base: Zxid,
     /// The records after the snapshot.
     pub records: Vec<Vec<u8>>,
+    /// Whether the start compares digests. That is slow, and only needed if trees can be wrong.
+    pub compares_digest: bool,
 }
 
 impl Loader for LoadedHistory {
@@ -144,7 +147,7 @@ impl Loader for LoadedHistory {
     }
 
     fn finish(&mut self) -> bool {
-        true
+        !self.compares_digest || matches_digest(self)
     }
 }
 

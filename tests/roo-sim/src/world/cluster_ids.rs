@@ -1,17 +1,27 @@
 //! Connects each server's [`ClusterIdTracker`] to the simulated network, and checks that the servers of
 //! one ensemble never take each other's history for an unrelated one.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use roo_node::cluster_id::ClusterIdTracker;
 use roo_proto::recovery::ClusterId;
+use roo_store::meta::Meta;
 use roo_zab::effect::FileEffect;
 use roo_zab::event::EpochKind;
 use roo_zab::message::LinkId;
 use roo_zab::{Effect, Zab};
 
 use super::World;
-use crate::storage::StartupState;
+use crate::process::Process;
+use crate::storage::{ROOT, StartupState};
+
+pub(super) fn has_saved_settled_id(process: &Process) -> bool {
+    let meta = Meta::read(&process.storage.host.disk, Path::new(ROOT));
+    meta.ok()
+        .flatten()
+        .is_some_and(|it| it.cluster.id.is_settled)
+}
 
 impl World {
     /// The tracker and the consensus core of a running member.
@@ -39,6 +49,7 @@ impl World {
         // Apache's packets have no cluster id.
         let theirs = (self.options.apache_links == 0).then_some(theirs);
         if theirs.is_some_and(|it| it.conflicts_with(ours.own())) {
+            self.is_beyond_model |= self.has_lost_cluster_id_early;
             let what = format!("servers {} and {} refuse each other", server + 1, peer + 1);
             return self.break_rule("cluster id", what);
         }
@@ -89,6 +100,15 @@ impl World {
     /// Checks that a server starts with the cluster id of its current epoch's leader, or of a later one.
     pub(super) fn check_cluster_id(&mut self, server: usize, found: &StartupState) {
         let (epoch, id) = (found.node.opened.epochs.current, found.node.cluster_id.id());
+        let own = found.node.cluster_id.own();
+        if !own.is_settled && !own.is_original && self.options.apache_links == 0 {
+            let me = self.servers[server].id;
+            let mut others = self
+                .servers
+                .iter()
+                .filter(|it| it.id != me && it.health.has_served);
+            self.has_lost_cluster_id_early |= !others.all(has_saved_settled_id);
+        }
         let is_comparable = self.options.apache_links == 0
             && self.options.migrations == 0
             && !self.has_two_histories

@@ -10,6 +10,7 @@ use roo_zab::{Event, Message};
 
 use crate::fact::{Entry, Fact};
 use crate::full_server::FullServer;
+use crate::full_server::snapshots::SlicedSnapshot;
 use crate::injected_bugs::BugLocation;
 use crate::storage::{self, JobResult, LoadedHistory, SNAPSHOT_LANE, Work};
 
@@ -179,6 +180,7 @@ impl World {
         if let (Some(full_server), Some(state)) = (process.full_server(), state) {
             full_server.state = state;
         }
+        process.slicing = None;
         let zxid = loaded.base;
         (process.applied, process.state_zxid) = (loaded.entries, zxid);
         self.replaced_log(server);
@@ -256,19 +258,51 @@ impl World {
     pub fn snapshot(&mut self, server: usize) {
         let process = &mut self.servers[server];
         let is_doubtful = process.health.recovering.is_some_and(Cause::needs_snapshot);
-        if process.is_up() && process.old_log.is_none() && !is_doubtful {
-            let state = process
-                .full_server()
-                .map(FullServer::snapshot)
-                .unwrap_or_default();
-            let full_server = (process.state_zxid, process.applied.len());
-            let (zxid, count) = process.fuzzy.take().unwrap_or(full_server);
-            let applied = process.applied.get(..count).unwrap_or_default();
-            let body = storage::snapshot_body(zxid, applied, &state);
-            let job = Work::Snapshot(process.storage.host.durable_log.generation(), zxid, body);
-            process.storage.queues[SNAPSHOT_LANE].push_back(job);
-            self.start_disk(server);
+        if !process.storage.keeps_log() || process.old_log.is_some() || is_doubtful {
+            return;
         }
+        let now = (process.state_zxid, process.applied.len());
+        let fuzzy = process.fuzzy.take();
+        let (zxid, count) = fuzzy.unwrap_or(now);
+        let slices = self.options.slices_snapshots && fuzzy.is_none() && process.slicing.is_none();
+        match process.full_server() {
+            Some(it) if slices => {
+                process.slicing = Some((SlicedSnapshot::begin(&mut it.state), zxid, count));
+                let life = process.life;
+                self.write_slice(server, life);
+            }
+            full_server => {
+                let state = full_server.map(FullServer::snapshot).unwrap_or_default();
+                self.queue_snapshot(server, zxid, count, &state);
+            }
+        }
+    }
+
+    pub(super) fn write_slice(&mut self, server: usize, life: u64) {
+        let process = &mut self.servers[server];
+        let slicing = process.slicing.take_if(|_| process.life == life);
+        let (Some((mut snapshot, zxid, count)), Some(it)) = (slicing, process.full_server()) else {
+            return;
+        };
+        if snapshot.advance(&mut it.state) {
+            return self.queue_snapshot(server, zxid, count, &snapshot.bytes);
+        }
+        process.slicing = Some((snapshot, zxid, count));
+        let us = self.rng.below(20_000);
+        self.after(us, SimEvent::OwnSlice { server, life });
+    }
+
+    /// Passes a state to the disk that includes the first `count` applied transactions.
+    fn queue_snapshot(&mut self, server: usize, zxid: Zxid, count: usize, state: &[u8]) {
+        let process = &mut self.servers[server];
+        if process.old_log.is_some() {
+            return;
+        }
+        let applied = process.applied.get(..count).unwrap_or_default();
+        let body = storage::snapshot_body(zxid, applied, state);
+        let job = Work::Snapshot(process.storage.host.durable_log.generation(), zxid, body);
+        process.storage.queues[SNAPSHOT_LANE].push_back(job);
+        self.start_disk(server);
     }
 
     /// With the bug of ZOOKEEPER-3144, a snapshot begins now but contains what is applied until

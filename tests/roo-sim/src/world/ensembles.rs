@@ -48,6 +48,7 @@ fn voting(options: &Options) -> Voting {
     let weights = match options.groups {
         Groups::Off => return Voting::Majority,
         Groups::Even => BTreeMap::new(),
+        Groups::Sole => ids().skip(1).map(|id| (id, 0)).collect(),
         Groups::Weighted => ids()
             .take(1)
             .map(|id| (id, 2))

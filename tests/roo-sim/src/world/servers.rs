@@ -15,7 +15,7 @@ use roo_zab::injected_bugs::Bug;
 use roo_zab::{Effect, Event, Message, Proposal};
 
 use crate::fact::{Entry, Fact};
-use crate::full_server::{self, Action, FullServer};
+use crate::full_server::{Action, FullServer, snapshots};
 use crate::injected_bugs::BugLocation;
 use crate::invariants::conduct;
 use crate::process::{OutgoingSnapshot, Subject};
@@ -72,7 +72,7 @@ impl World {
 
     /// Delivers an event to a full server, or collects it. A deadline ends a batch, as in the real
     /// server.
-    pub(super) fn give_replica(&mut self, server: usize, event: ReplicaEvent) {
+    pub(crate) fn give_replica(&mut self, server: usize, event: ReplicaEvent) {
         let process = &mut self.servers[server];
         let ends_batch =
             self.options.batch_us == 0 || matches!(event, ReplicaEvent::DeadlineReached);
@@ -305,9 +305,13 @@ impl World {
         if self.has_two_histories || self.servers[server].health.has_run_standalone {
             return;
         }
-        if self.has_trusted_empty_voter {
-            self.counts
-                .reach("alert after a quorum with an empty voter");
+        // Apache's packets don't pass on the first epoch's token. If none of a server's records is
+        // committed, its leader may then seem to come from another first start.
+        let committed = self.invariants.commit_consistency.committed();
+        let lacks_first_start =
+            self.options.apache_links > 0 && self.servers[server].log.first() != committed.first();
+        if self.has_trusted_empty_voter || self.has_lost_cluster_id_early || lacks_first_start {
+            self.counts.reach("alert without proof");
             self.is_beyond_model = true;
         } else {
             self.break_rule(
@@ -506,7 +510,7 @@ impl World {
         if self.clients.is_empty() {
             return None;
         }
-        let (mut state, effects) = match full_server::rebuild(
+        let (mut state, effects) = match snapshots::rebuild(
             found,
             is_verified,
             is_verified && self.options.wrong_trees == 0,

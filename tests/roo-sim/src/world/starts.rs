@@ -1,22 +1,21 @@
 //! How the servers of a world start and crash, and what they must find on their disks.
 
 use std::io;
-use std::path::Path;
 
 use roo_proto::recovery::Cause;
 use roo_store::file_name::list_logs;
 use roo_store::log::reader::LogWarning;
-use roo_store::meta::Meta;
 use roo_zab::Zab;
 use roo_zab::message::PeerState;
 
 use crate::damage::stored_state;
 use crate::fact::{Entry, Fact};
-use crate::faults::Fault;
+use crate::faults::{DISK_ERRORS, Fault};
 use crate::invariants::fork;
 use crate::process::Process;
-use crate::storage::{ROOT, StartupState};
+use crate::storage::StartupState;
 
+use super::cluster_ids::has_saved_settled_id;
 use super::{SimEvent, World};
 
 impl World {
@@ -43,7 +42,13 @@ impl World {
             self.say(|_| format!("server {} finds: {doubt}", server + 1));
         }
         let health = &mut self.servers[server].health;
-        health.is_damaged |= health.was_damaged && found.node.opened.moved_aside.is_some();
+        // Old damage may only matter now. An interrupted start may have moved the files aside already.
+        let opened = &found.node.opened;
+        let has_found_damage = opened.moved_aside.is_some()
+            || opened
+                .recovering
+                .is_some_and(|it| it.cause == Cause::Damage);
+        health.is_damaged |= (health.was_damaged || health.may_have_hole) && has_found_damage;
         let history = found.history();
         self.check_found(server, &found, &history);
         self.check_cluster_id(server, &found);
@@ -90,21 +95,22 @@ impl World {
             return;
         };
         // If all voters lost the cluster id, they would choose another one, and refuse an observer.
-        let is_settled = |it: &Process| {
-            let meta = Meta::read(&it.storage.host.disk, Path::new(ROOT));
-            meta.ok()
-                .flatten()
-                .is_some_and(|it| it.cluster.id.is_settled)
-        };
         let host = &self.servers[server].storage.host;
         let (disk, dir) = (host.disk.clone(), host.data_dir());
         // A voter refuses Apache's snapshots without any log (C-110 in differences.md).
         let has_logs = list_logs(&disk, &dir.logs).is_ok_and(|it| !it.is_empty());
-        if !has_logs || !self.servers[..self.options.voters].iter().all(is_settled) {
+        if !has_logs
+            || !self.servers[..self.options.voters]
+                .iter()
+                .all(has_saved_settled_id)
+        {
             return;
         }
         self.say(|_| format!("server {} has only Apache's files", server + 1));
         self.counts.reach("migration");
+        // Without `roo.state`, a write of which only a later sector has survived looks like damage.
+        let health = &mut self.servers[server].health;
+        health.may_have_hole |= health.has_lost_power;
         for (path, _) in disk.files() {
             if path.file_prefix().is_some_and(|it| it == "roo") {
                 disk.replace(&path, None);
@@ -135,7 +141,13 @@ impl World {
         storage.host.is_quorum_serving = is_quorum_serving;
         match storage.start(*id, &self.options, &mut self.rng) {
             // A server whose disk is full doesn't join its ensemble.
-            _ if storage.host.disk.has_failed() => {
+            started if storage.host.disk.has_failed() => {
+                // It may be stopped cleanly after space was freed.
+                if started.is_ok_and(|it| !it.node.has_disk_space) && self.rng.chance(500) {
+                    storage.host.disk.fail_from(u64::MAX, io::ErrorKind::Other);
+                    storage.close();
+                    self.counts.reach("stop with a full disk");
+                }
                 storage.stop();
                 self.counts.refused_starts += 1;
                 self.end_on_disk(server);
@@ -145,6 +157,16 @@ impl World {
             Err(_) if storage.has_lost_logs && health.is_damaged && !is_quorum_serving => {
                 health.recovering = Some(Cause::Damage);
                 self.counts.reach("waits with lost logs");
+                // The server is no quorum by itself, so `roo recover` must not make it trust its files.
+                if !self.options.is_changing() && self.rng.chance(100) {
+                    _ = storage.force(*id, &self.options, &mut self.rng);
+                    self.counts.reach("forced start");
+                }
+                self.restart_later(server);
+            }
+            // Without `roo.meta` and snapshots, `dataDir` looks as if it weren't mounted.
+            Err(_) if self.options.has_log_dir && health.needs_list && !storage.has_snapshot() => {
+                self.empty_directories(server, true);
                 self.restart_later(server);
             }
             Err(error) => {
@@ -155,11 +177,33 @@ impl World {
         None
     }
 
+    /// Damages a file of a standalone server, and restarts it. It must either have all its data, or
+    /// refuse to start until `roo recover` has accepted the loss of the latest writes.
+    pub(crate) fn restart_damaged_standalone(&mut self) {
+        if self.has_ended() || self.damage_any_file(0).is_none() {
+            return;
+        }
+        let (process, options, rng) = (&mut self.servers[0], &self.options, &mut self.rng);
+        process.stop();
+        let (id, storage) = (process.id, &mut process.storage);
+        if let Ok(found) = storage.start(id, options, rng) {
+            return self.check_found(0, &found, &found.history());
+        }
+        self.counts.reach("forced start");
+        let forced = storage.force(id, options, rng);
+        match forced.and_then(|()| storage.start(id, options, rng)) {
+            Ok(found) if process.log.starts_with(&found.history()) => {}
+            Ok(_) => self.break_rule("store", "a forced start leaves a gap".to_owned()),
+            Err(error) => self.break_rule("store", format!("`roo recover` doesn't help: {error}")),
+        }
+    }
+
     /// Sometimes makes a disk fail in the middle of the work that it's about to do.
     pub(crate) fn may_interrupt(&mut self, server: usize) {
         if self.is_stormy && self.rng.chance(self.options.disk_failures / 4) {
             let disk = &self.servers[server].storage.host.disk;
-            disk.fail_from(disk.steps() + self.rng.below(35), io::ErrorKind::Other);
+            let kind = self.rng.pick(&DISK_ERRORS);
+            disk.fail_from(disk.steps() + self.rng.below(35), kind);
         }
     }
 
@@ -188,7 +232,7 @@ impl World {
         let kept = fork(durable, log).unwrap_or(durable.len().min(log.len()));
         let old_log = process.old_log.as_ref().unwrap_or(log);
         let is_appended = log.starts_with(history) || old_log.starts_with(history);
-        let is_whole = is_appended && history.len() >= kept;
+        let is_whole = is_appended && (history.len() >= kept || !found.node.config.keeps_log());
         let (epoch, version) = (found.node.opened.epochs.accepted, found.ensemble().version);
         let has_promises = epoch >= process.promised && version >= process.safe_version;
         if is_whole && has_promises {
@@ -266,6 +310,8 @@ impl World {
         let is_expected = match cause {
             Cause::Empty => !process.health.has_served,
             Cause::Divergence => process.health.had_wrong_tree,
+            // The digests in its log may come from a leader with a wrong tree.
+            Cause::Mismatch => self.options.wrong_trees > 0,
             Cause::Abandoned => self.has_two_histories,
             cause => cause == Cause::OldSnapshot,
         };

@@ -1,0 +1,180 @@
+//! Scrubs: running servers check their files, and repair them. The steps are those of `roo-server`'s
+//! scrub thread, with simulated time between them.
+
+use std::sync::Arc;
+
+use roo_proto::ids::Zxid;
+use roo_store::disk::Disk;
+use roo_store::error::StoreError;
+use roo_store::file_name::{SnapshotFile, list_snapshots};
+use roo_store::recovery::Loader;
+use roo_store::replaced_files::{Reason, ReplacedFiles};
+use roo_store::scrub::{self, Baseline};
+
+use super::{SimEvent, World};
+use crate::storage::{LoadedHistory, WORKER_LANE};
+
+/// How often a pass looks whether it can continue.
+const POLL_US: u64 = 2_000;
+
+/// A pass that is under way.
+#[derive(Debug)]
+pub struct Scrub {
+    baseline: Baseline,
+    /// The end of the log at the baseline or, during a repair, when the log was rolled.
+    last: Zxid,
+    /// [`crate::damage::DiskHealth::faults`] at the baseline.
+    faults: u64,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Check,
+    AwaitCommit(Vec<StoreError>),
+    AwaitSnapshot(Vec<StoreError>),
+}
+
+fn verify_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError> {
+    LoadedHistory::default().load_snapshot(disk, file).map(drop)
+}
+
+impl World {
+    /// Begins a pass on a server, preferably a damaged one.
+    pub(crate) fn begin_scrub(&mut self) {
+        let is_damaged = |at: &usize| self.servers[*at].health.is_damaged;
+        let damaged = (0..self.servers.len()).find(is_damaged);
+        let server = damaged.unwrap_or_else(|| self.victim());
+        let process = &mut self.servers[server];
+        if process.paused || process.scrub.is_some() || !process.storage.keeps_log() {
+            return;
+        }
+        let Some(store) = process.storage.idle_store() else {
+            return;
+        };
+        let Some(baseline) = store.baseline() else {
+            return;
+        };
+        let (mut findings, last) = (Vec::new(), store.last());
+        if store.repair_small_files(&mut findings).is_err() {
+            return;
+        }
+        process.scrub = Some(Scrub {
+            baseline,
+            last,
+            faults: process.health.faults,
+            stage: Stage::Check,
+        });
+        let life = process.life;
+        if !findings.is_empty() {
+            self.on_finding(server, &findings.join("; "));
+        }
+        let us = self.rng.pick(&[0, 1_000, 100_000]);
+        self.after(us, SimEvent::Scrub { server, life });
+    }
+
+    pub(super) fn continue_scrub(&mut self, server: usize, life: u64) {
+        let process = &mut self.servers[server];
+        if process.life != life {
+            return;
+        }
+        let can_continue = !process.paused && process.storage.busy[WORKER_LANE].is_none();
+        if let Some(scrub) = process.scrub.take_if(|_| can_continue) {
+            self.servers[server].scrub = self.scrub_step(server, scrub);
+        }
+        if self.servers[server].scrub.is_some() {
+            self.after(POLL_US, SimEvent::Scrub { server, life });
+        }
+    }
+
+    /// Returns the pass, unless it has ended. A server only logs a failed repair, and tries again later.
+    fn scrub_step(&mut self, server: usize, mut scrub: Scrub) -> Option<Scrub> {
+        let process = &mut self.servers[server];
+        let is_committed = process.epoch().is_some() && process.state_zxid >= scrub.last;
+        let storage = &mut process.storage;
+        let disk: Arc<dyn Disk> = Arc::new(storage.host.disk.clone());
+        let (dir, now, published) = (storage.host.data_dir(), storage.host.now, storage.published);
+        let store = storage.idle_store()?;
+        store.is_current(&scrub.baseline).then_some(())?;
+        match scrub.stage {
+            Stage::Check => {
+                let damage = scrub::check(&disk, &dir, &scrub.baseline, &verify_snapshot).ok()?;
+                let Some(finding) = damage.first().map(StoreError::problem) else {
+                    if store.last() == scrub.last {
+                        self.check_restart(server, scrub.faults);
+                    }
+                    return None;
+                };
+                _ = store.add_finding(&finding, now);
+                store.roll().ok()?;
+                (scrub.last, scrub.stage) = (store.last(), Stage::AwaitCommit(damage));
+                self.on_finding(server, &finding);
+            }
+            Stage::AwaitCommit(damage) if is_committed => {
+                (storage.published, scrub.stage) = (None, Stage::AwaitSnapshot(damage));
+                self.snapshot(server);
+            }
+            Stage::AwaitSnapshot(damage) if published >= Some(scrub.last) => {
+                let mut snapshots = list_snapshots(&*disk, &dir.snapshots).ok()?.into_iter();
+                let snapshot = snapshots.find(|it| Some(it.zxid) == published && !it.temporary)?;
+                verify_snapshot(&*disk, &snapshot).ok()?;
+                let date = roo_base::java_text::file_timestamp(now);
+                let mut replaced = ReplacedFiles::new(&*disk, &dir, Reason::Damaged, &date).ok()?;
+                store.move_damaged(&damage, &snapshot, &mut replaced).ok()?;
+                self.counts.reach("repaired by a scrub");
+                self.check_restart(server, scrub.faults);
+                return None;
+            }
+            Stage::AwaitCommit(_) | Stage::AwaitSnapshot(_) => {}
+        }
+        Some(scrub)
+    }
+
+    /// Checks that a scrub doesn't take the server's own changes to its files for damage.
+    fn on_finding(&mut self, server: usize, finding: &str) {
+        self.say(|_| format!("server {} scrubs: {finding}", server + 1));
+        if !self.servers[server].health.was_damaged {
+            let what = format!(
+                "server {} has intact files, but finds: {finding}",
+                server + 1
+            );
+            self.break_rule("scrub", what);
+        }
+    }
+
+    /// Checks that a server could restart with all its data after a pass, unless there is new damage.
+    fn check_restart(&mut self, server: usize, faults: u64) {
+        let process = &self.servers[server];
+        if !process.health.is_damaged || process.health.faults != faults {
+            return;
+        }
+        let mut copy = process.storage.after_kill(&self.options);
+        let problem = match copy.start(process.id, &self.options, &mut self.rng) {
+            Err(error) => error.to_string(),
+            Ok(found) if found.node.opened.recovering.is_some() => {
+                format!("{:?}", found.node.opened.recovery_reasons)
+            }
+            Ok(found) if !found.history().starts_with(&process.durable) => "a loss".to_owned(),
+            Ok(_) => return,
+        };
+        let what = format!("a restart of server {} finds {problem}", server + 1);
+        self.break_rule("scrub", what);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::run::tests::run_seeds;
+
+    #[test]
+    fn scrubs_repair_damaged_files() {
+        let counts = run_seeds(10, |options| {
+            *options = options.clone().plain();
+            (options.clients, options.rot, options.scrubs) = (0, 3_000, 20_000);
+        });
+        assert!(
+            counts.reached.contains_key("repaired by a scrub"),
+            "{counts:?}"
+        );
+    }
+}
