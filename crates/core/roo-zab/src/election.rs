@@ -457,8 +457,15 @@ impl Election {
             self.finish_at = Some(server.in_ms(wait_ms));
             return None;
         }
+        // A voter's vote is only final if it can't get a better one from a server that this one doesn't
+        // know. Otherwise this server would follow too early, and its next round would restart the
+        // others' election, again and again.
+        let is_final = |id| {
+            let latest = self.tally.latest_votes.get(&id);
+            agrees(id) && !latest.is_some_and(|it| it.has_other_voters)
+        };
         let mut others = server.membership.other_voters().into_iter();
-        if others.all(|id| agrees(id) || server.connectivity.is_absent(id)) {
+        if others.all(|id| is_final(id) || server.connectivity.is_absent(id)) {
             return Some(self.result());
         }
         if self.finish_at.is_none() {

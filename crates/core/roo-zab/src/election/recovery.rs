@@ -46,6 +46,10 @@ impl Election {
             let latest = LatestVote {
                 vote: notification.vote,
                 highest_known_position: notification.highest_known_position,
+                has_other_voters: notification
+                    .ensemble
+                    .voters()
+                    .any(|id| !membership.is_voter(id)),
             };
             self.tally.latest_votes.insert(from, latest);
             return previous_vote != Some(latest);

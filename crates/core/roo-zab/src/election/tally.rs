@@ -65,6 +65,8 @@ pub(super) struct LatestVote {
     pub(super) vote: Vote,
     /// Set if the voter is recovering: the highest position that it's known to have reached.
     pub(super) highest_known_position: Option<Position>,
+    /// Whether the voter's ensemble has voters that this server's lacks.
+    pub(super) has_other_voters: bool,
 }
 
 /// A vote that another server sent, with the sender's round and state.

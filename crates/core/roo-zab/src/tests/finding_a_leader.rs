@@ -224,3 +224,17 @@ fn a_follower_does_not_wait_for_a_candidate_that_has_switched_to_a_better_one() 
     assert_eq!(state_after(2, 2), PeerState::Following);
     assert_eq!(state_after(2, 3), PeerState::Looking);
 }
+
+#[test]
+fn a_server_with_a_short_list_waits_until_its_candidate_has_heard_from_the_others() {
+    for (voters, follows_at_once) in [(&[1, 4][..], true), (&[1, 2, 3, 4], false)] {
+        let known = recovered(ensemble(0, &[1, 4], &[]));
+        let (mut zab, mut effects) = started(config(ServerId(4)), known);
+        let mut vote = notified(1, PeerState::Looking, 1, 1, 5);
+        if let Event::Notified { notification, .. } = &mut vote {
+            notification.ensemble = ensemble(0, voters, &[]);
+        }
+        zab.handle(Time(1), vote, &mut effects);
+        assert_eq!(zab.state() == PeerState::Following, follows_at_once);
+    }
+}

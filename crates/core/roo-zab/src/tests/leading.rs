@@ -294,10 +294,12 @@ fn a_leader_that_is_deserted_lets_the_others_finish_their_round() {
         round
     };
     handle(1, notified(2, PeerState::Looking, 1, 1, 9));
-    assert_eq!(handle(1, notified(2, PeerState::Looking, 1, 3, 10)), 1);
+    // Server 2 knows another voter, so server 1 only leads after `finalize_wait_ms`.
+    handle(201, Event::DeadlineReached);
+    assert_eq!(handle(201, notified(2, PeerState::Looking, 1, 3, 10)), 1);
     // Twice `finalize_wait_ms`.
-    assert_eq!(handle(400, Event::DeadlineReached), 1);
-    assert_eq!(handle(401, Event::DeadlineReached), 2);
+    assert_eq!(handle(600, Event::DeadlineReached), 1);
+    assert_eq!(handle(601, Event::DeadlineReached), 2);
 }
 
 #[test]
