@@ -294,7 +294,8 @@ impl<'a> Startup<'a> {
         let was_member = self.state.member.take().is_some();
         if last.epoch() == 0 {
             self.state.lineage = Lineage::default();
-        } else if was_member {
+        } else if was_member || !self.state.lineage.has_own_records(None) {
+            // The directory may also be that of an Apache member, which has no lineage yet.
             self.state
                 .lineage
                 .continue_standalone(last, self.plan.epoch_token);

@@ -289,6 +289,21 @@ fn a_former_member_recovers_like_any_other_after_it_has_run_standalone() {
 }
 
 #[test]
+fn a_standalone_server_marks_its_records_in_an_apache_members_directory() {
+    let disk = member_disk();
+    remove(&disk, &[state_file::NAME]);
+    remove_meta(&disk);
+    let [first, second] = [(); 2].map(|()| Server::on(&disk, STANDALONE).store.lineage().clone());
+    assert_eq!(first, second);
+    assert!(
+        Server::on(&disk, MEMBER)
+            .store
+            .lineage()
+            .has_own_records(None)
+    );
+}
+
+#[test]
 fn a_new_disk_counts_as_empty_although_it_has_served_sessions_standalone() {
     for (has_initialize, expected) in [(false, Some(Cause::Empty)), (true, None)] {
         let disk = SimDisk::new();
