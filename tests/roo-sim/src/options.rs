@@ -270,6 +270,11 @@ impl Options {
         // end one. Real servers wait for 50 ms.
         let init_ms = self.tick_ms * self.init_limit;
         self.finalize_wait_ms = self.finalize_wait_ms.min(init_ms / 4);
+        // Apache's learners only get NEWLEADER once they have caught up with the commit log. If that has a
+        // single record, it moves on during every read of the log. Real servers keep megabytes.
+        if self.apache_links > 0 {
+            self.commit_log_bytes = self.commit_log_bytes.max(500);
+        }
         // Clients that are disconnected by a change of epoch need a zxid each to come back.
         let least = u32::try_from(8 * self.clients).unwrap_or(u32::MAX);
         self.last_counter = self.last_counter.max(least);
