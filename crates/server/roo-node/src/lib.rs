@@ -14,6 +14,7 @@
 //! - [`diagnosis`][]: explains why no leader is elected
 //! - [`worker`][]: executes storage jobs
 //! - [`cleanup`][]: removes old files, and reports those that were moved aside
+//! - [`scrub`][]: checks and repairs the files of a running server
 //! - [`outbox`][]: collects the replica's messages and jobs, and holds back proposals for as long as
 //!   [`group_commit`] advises
 
@@ -26,5 +27,6 @@ mod error;
 pub mod group_commit;
 pub mod membership;
 pub mod outbox;
+pub mod scrub;
 pub mod start;
 pub mod worker;

@@ -1,15 +1,15 @@
-//! Scrubs: running servers check their files, and repair them. The steps are those of `roo-server`'s
-//! scrub thread, with simulated time between them.
+//! Scrubs: running servers check their files, and repair them. The steps are those of
+//! [`roo_node::scrub`], with simulated time between them.
 
 use std::sync::Arc;
 
+use roo_node::scrub::{Pass, Repair, Scrubber};
 use roo_proto::ids::Zxid;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
 use roo_store::recovery::Loader;
-use roo_store::replaced_files::{Reason, ReplacedFiles};
-use roo_store::scrub::{self, Baseline};
+use roo_store::store::Store;
 
 use super::{SimEvent, World};
 use crate::storage::{LoadedHistory, WORKER_LANE};
@@ -20,19 +20,28 @@ const POLL_US: u64 = 2_000;
 /// A pass that is under way.
 #[derive(Debug)]
 pub struct Scrub {
-    baseline: Baseline,
-    /// The end of the log at the baseline or, during a repair, when the log was rolled.
+    scrubber: Scrubber,
+    /// The end of the log when the pass began.
     last: Zxid,
-    /// [`crate::damage::DiskHealth::faults`] at the baseline.
+    /// [`crate::damage::DiskHealth::faults`] when the pass began.
     faults: u64,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
-    Check,
-    AwaitCommit(Vec<StoreError>),
-    AwaitSnapshot(Vec<StoreError>),
+    Check(Pass),
+    AwaitCommit(Repair),
+    AwaitSnapshot(Repair),
+}
+
+/// Runs a step, and also returns the damage that it has recorded.
+fn with_finding<T>(store: &mut Store, step: impl FnOnce(&mut Store) -> T) -> (T, Option<String>) {
+    let before = store.health().findings.last().cloned();
+    let result = step(store);
+    let after = store.health().findings.last();
+    let new = after.filter(|it| Some(*it) != before.as_ref());
+    (result, new.map(|it| it.what.clone()))
 }
 
 fn verify_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError> {
@@ -49,26 +58,22 @@ impl World {
         if process.paused || process.scrub.is_some() || !process.storage.keeps_log() {
             return;
         }
+        let (now, life) = (process.storage.host.now, process.life);
         let Some(store) = process.storage.idle_store() else {
             return;
         };
-        let Some(baseline) = store.baseline() else {
+        let (mut scrubber, last) = (Scrubber::default(), store.last());
+        let (pass, finding) = with_finding(store, |store| scrubber.begin(store, now));
+        self.on_finding(server, finding);
+        let Ok(pass) = pass else {
             return;
         };
-        let (mut findings, last) = (Vec::new(), store.last());
-        if store.repair_small_files(&mut findings).is_err() {
-            return;
-        }
-        process.scrub = Some(Scrub {
-            baseline,
+        self.servers[server].scrub = Some(Scrub {
+            scrubber,
             last,
-            faults: process.health.faults,
-            stage: Stage::Check,
+            faults: self.servers[server].health.faults,
+            stage: Stage::Check(pass),
         });
-        let life = process.life;
-        if !findings.is_empty() {
-            self.on_finding(server, &findings.join("; "));
-        }
         let us = self.rng.pick(&[0, 1_000, 100_000]);
         self.after(us, SimEvent::Scrub { server, life });
     }
@@ -90,48 +95,49 @@ impl World {
     /// Returns the pass, unless it has ended. A server only logs a failed repair, and tries again later.
     fn scrub_step(&mut self, server: usize, mut scrub: Scrub) -> Option<Scrub> {
         let process = &mut self.servers[server];
-        let is_committed = process.epoch().is_some() && process.state_zxid >= scrub.last;
+        let (has_leader, applied) = (process.epoch().is_some(), process.state_zxid);
         let storage = &mut process.storage;
         let disk: Arc<dyn Disk> = Arc::new(storage.host.disk.clone());
         let (dir, now, published) = (storage.host.data_dir(), storage.host.now, storage.published);
         let store = storage.idle_store()?;
-        store.is_current(&scrub.baseline).then_some(())?;
-        match scrub.stage {
-            Stage::Check => {
-                let damage = scrub::check(&disk, &dir, &scrub.baseline, &verify_snapshot).ok()?;
-                let Some(finding) = damage.first().map(StoreError::problem) else {
-                    if store.last() == scrub.last {
-                        self.check_restart(server, scrub.faults);
-                    }
-                    return None;
-                };
-                _ = store.add_finding(&finding, now);
-                store.roll().ok()?;
-                (scrub.last, scrub.stage) = (store.last(), Stage::AwaitCommit(damage));
-                self.on_finding(server, &finding);
+        scrub.stage = match scrub.stage {
+            Stage::Check(pass) => {
+                let pass = pass.check(&disk, &dir, &verify_snapshot);
+                let is_unchanged = store.last() == scrub.last;
+                let (repair, finding) =
+                    with_finding(store, |store| scrub.scrubber.begin_repair(pass, store, now));
+                self.on_finding(server, finding);
+                let repair = repair.ok()?;
+                if repair.is_none() && is_unchanged {
+                    self.check_restart(server, scrub.faults);
+                }
+                Stage::AwaitCommit(repair?)
             }
-            Stage::AwaitCommit(damage) if is_committed => {
-                (storage.published, scrub.stage) = (None, Stage::AwaitSnapshot(damage));
+            Stage::AwaitCommit(repair) if repair.can_take_snapshot(has_leader, applied) => {
+                storage.published = None;
                 self.snapshot(server);
+                Stage::AwaitSnapshot(repair)
             }
-            Stage::AwaitSnapshot(damage) if published >= Some(scrub.last) => {
+            Stage::AwaitSnapshot(repair) if published >= Some(repair.last_zxid()) => {
                 let mut snapshots = list_snapshots(&*disk, &dir.snapshots).ok()?.into_iter();
                 let snapshot = snapshots.find(|it| Some(it.zxid) == published && !it.temporary)?;
-                verify_snapshot(&*disk, &snapshot).ok()?;
-                let date = roo_base::java_text::file_timestamp(now);
-                let mut replaced = ReplacedFiles::new(&*disk, &dir, Reason::Damaged, &date).ok()?;
-                store.move_damaged(&damage, &snapshot, &mut replaced).ok()?;
+                let repair = repair.verify(&*disk, snapshot, &verify_snapshot);
+                let finished = repair.finish(&mut scrub.scrubber, store, &*disk, &dir, now);
+                finished.ok()?;
                 self.counts.reach("repaired by a scrub");
                 self.check_restart(server, scrub.faults);
                 return None;
             }
-            Stage::AwaitCommit(_) | Stage::AwaitSnapshot(_) => {}
-        }
+            waiting @ (Stage::AwaitCommit(_) | Stage::AwaitSnapshot(_)) => waiting,
+        };
         Some(scrub)
     }
 
     /// Checks that a scrub doesn't take the server's own changes to its files for damage.
-    fn on_finding(&mut self, server: usize, finding: &str) {
+    fn on_finding(&mut self, server: usize, finding: Option<String>) {
+        let Some(finding) = finding else {
+            return;
+        };
         self.say(|_| format!("server {} scrubs: {finding}", server + 1));
         if !self.servers[server].health.was_damaged {
             let what = format!(
