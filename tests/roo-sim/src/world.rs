@@ -254,9 +254,9 @@ pub struct World {
     /// Whether a quorum has needed an empty voter that has the file `initialize`, or sends Apache's
     /// packets. No server can then tell an uncommitted end of its log from lost writes.
     has_trusted_empty_voter: bool,
-    /// Whether a server has kept its data but lost its cluster id, before all others had settled theirs.
-    /// If it leads, its new id may spread, and a server with the old one then sees another history.
-    has_lost_cluster_id_early: bool,
+    /// The new cluster ids of servers that kept their data but lost their id before all others had settled
+    /// theirs. If such a server leads, its id may spread, and a server with the old one then sees another history.
+    replacement_cluster_ids: BTreeSet<u64>,
     /// Whether clients have stopped sending requests.
     pub is_quiet: bool,
     /// Whether the faults have gone beyond what the protocol promises to tolerate. That ends the run.
@@ -313,7 +313,7 @@ impl World {
             cluster_ids: BTreeMap::new(),
             has_two_histories: false,
             has_trusted_empty_voter: false,
-            has_lost_cluster_id_early: false,
+            replacement_cluster_ids: BTreeSet::new(),
             is_quiet: false,
             is_beyond_model: false,
             users: Users::default(),

@@ -35,6 +35,20 @@ impl World {
         self.tracker(server).map(|(tracker, _)| tracker.own())
     }
 
+    /// Whether two cluster ids differ, and one of them has replaced an id that was lost.
+    fn differ_by_replacement(&self, a: u64, b: u64) -> bool {
+        let replacements = &self.replacement_cluster_ids;
+        a != b && (replacements.contains(&a) || replacements.contains(&b))
+    }
+
+    /// Whether a lost cluster id explains why a server takes a leader's history for another one.
+    pub(super) fn is_misled_by_replacement_id(&self, server: usize) -> bool {
+        self.cluster_id_of(server).is_some_and(|own| {
+            let mut leaders = self.cluster_ids.values();
+            leaders.any(|it| self.differ_by_replacement(own.id, *it))
+        })
+    }
+
     /// Tells a server the cluster id of a peer to which it has connected.
     pub(super) fn handshake(
         &mut self,
@@ -48,8 +62,8 @@ impl World {
         };
         // Apache's packets have no cluster id.
         let theirs = (self.options.apache_links == 0).then_some(theirs);
-        if theirs.is_some_and(|it| it.conflicts_with(ours.own())) {
-            self.is_beyond_model |= self.has_lost_cluster_id_early;
+        if let Some(theirs) = theirs.filter(|it| it.conflicts_with(ours.own())) {
+            self.is_beyond_model |= self.differ_by_replacement(ours.id(), theirs.id);
             let what = format!("servers {} and {} refuse each other", server + 1, peer + 1);
             return self.break_rule("cluster id", what);
         }
@@ -107,7 +121,9 @@ impl World {
                 .servers
                 .iter()
                 .filter(|it| it.id != me && it.health.has_served);
-            self.has_lost_cluster_id_early |= !others.all(has_saved_settled_id);
+            if !others.all(has_saved_settled_id) {
+                self.replacement_cluster_ids.insert(id);
+            }
         }
         let is_comparable = self.options.apache_links == 0
             && self.options.migrations == 0

@@ -308,9 +308,11 @@ impl World {
         // Apache's packets don't pass on the first epoch's token. If none of a server's records is
         // committed, its leader may then seem to come from another first start.
         let committed = self.invariants.commit_consistency.committed();
+        let first = self.servers[server].log.first();
         let lacks_first_start =
-            self.options.apache_links > 0 && self.servers[server].log.first() != committed.first();
-        if self.has_trusted_empty_voter || self.has_lost_cluster_id_early || lacks_first_start {
+            self.options.apache_links > 0 && first.is_some() && first != committed.first();
+        let is_misled = self.is_misled_by_replacement_id(server);
+        if self.has_trusted_empty_voter || is_misled || lacks_first_start {
             self.counts.reach("alert without proof");
             self.is_beyond_model = true;
         } else {
