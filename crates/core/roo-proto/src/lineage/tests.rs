@@ -109,6 +109,19 @@ fn a_branch_on_either_side_counts_unless_an_ordinary_epoch_had_dropped_the_recor
 }
 
 #[test]
+fn a_standalone_servers_records_stay_its_own_after_the_leader_has_forgotten_their_epoch() {
+    let mut leader = Lineage::from_iter([FIRST, SECOND]);
+    let mut standalone = leader.clone();
+    standalone.continue_standalone(Zxid::new(2, 3), 99);
+    assert!(!standalone.has_own_records(Some(&standalone)));
+    for epoch in (3..).take(MAX_EPOCHS) {
+        leader.push(start(epoch, 1, (epoch - 1, 9)));
+        assert!(standalone.has_own_records(Some(&leader)));
+    }
+    assert_eq!(leader.get(2), None);
+}
+
+#[test]
 fn a_standalone_server_and_its_former_ensemble_share_no_records_of_their_last_epoch() {
     let ensemble = Lineage::from_iter([start(1, 10, (0, 0)), start(2, 20, (1, 5))]);
     let mut standalone = ensemble.clone();
