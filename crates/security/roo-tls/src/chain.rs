@@ -4,9 +4,11 @@ use std::cell::Cell;
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
-use webpki::{EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder, VerifiedPath};
+use webpki::{
+    CertRevocationList, EndEntityCert, ExpirationPolicy, KeyUsage, RevocationOptionsBuilder,
+    VerifiedPath,
+};
 use x509_parser::certificate::X509Certificate;
-use x509_parser::oid_registry::OID_X509_EXT_CRL_DISTRIBUTION_POINTS;
 
 use crate::certificate::{check_validity, parse};
 use crate::describe::fingerprint;
@@ -18,7 +20,7 @@ use crate::refusal::{RefusedChain, custom_error, key_problem};
 use crate::settings::{Pinning, Side};
 use crate::subtrees::{self, Subtrees};
 use crate::trust::{Algorithms, Trust};
-use crate::{policies, pss};
+use crate::{policies, pss, revocation};
 
 /// Verifies the chain that `side` has presented. Host names aren't checked here.
 pub(crate) fn verify(
@@ -60,14 +62,16 @@ pub(crate) fn verify(
         .map(|algorithm| OriginalVerifier { algorithm, chain })
         .collect();
     let certificates: Vec<_> = chain.iter().map(|it| it.certificate.clone()).collect();
+    let lists = revocation::best_first(&trust.crls, issuers.iter().chain([&parsed]), now);
     // webpki's errors can't carry our reasons.
     let violation = Cell::new(None);
     let accepts = |anchor: &TrustAnchor<'_>, path: &VerifiedPath<'_>| {
-        let result = check_path(trust, chain, anchor, path);
+        let result = check_path(&lists, chain, anchor, path);
         violation.set(result.clone().err());
         result.is_ok()
     };
-    find_path(trust, &verifiers, side, &certificates, now, accepts).map_err(|error| {
+    let found = find_path(trust, &lists, &verifiers, side, &certificates, now, accepts);
+    found.map_err(|error| {
         if let Some(reason) = violation.take() {
             return reason;
         }
@@ -95,7 +99,7 @@ fn check_key_usage(leaf: &X509Certificate<'_>) -> Result<(), CertificateError> {
 
 /// Makes the checks that webpki lacks, on a path that it has verified.
 fn check_path(
-    trust: &Trust,
+    lists: &[&CertRevocationList<'_>],
     chain: &[NormalizedCertificate<'_>],
     anchor: &TrustAnchor<'_>,
     path: &VerifiedPath<'_>,
@@ -105,33 +109,12 @@ fn check_path(
     for copy in copies.chain([&**path.end_entity()]) {
         let original = verified_original(chain, &copy.der());
         let original = original.ok_or_else(|| custom_error("its chain is malformed"))?;
-        check_revocation(trust, copy, original)?;
+        revocation::check(lists, copy, original)?;
         originals.push(original);
     }
     let constraints = anchor.name_constraints.as_deref().unwrap_or_default();
     subtrees::check(constraints, &originals).map_err(custom_error)?;
     policies::check(&originals).map_err(custom_error)
-}
-
-/// webpki reads only one of a CA's revocation lists. It also takes a partial list, which covers one
-/// distribution point, as proof for a certificate that names none (RFC 5280, section 6.3.3).
-fn check_revocation(
-    trust: &Trust,
-    copy: &webpki::Cert<'_>,
-    original: &X509Certificate<'_>,
-) -> Result<(), CertificateError> {
-    let mut extensions = original.extensions().iter();
-    let mut is_covered = trust.crls.is_empty()
-        || extensions.any(|it| it.oid == OID_X509_EXT_CRL_DISTRIBUTION_POINTS);
-    for list in trust.crls.iter().filter(|it| it.issuer() == copy.issuer()) {
-        if !matches!(list.find_serial(copy.serial()), Ok(None)) {
-            return Err(CertificateError::Revoked);
-        }
-        is_covered |= list.issuing_distribution_point().is_none();
-    }
-    is_covered
-        .then_some(())
-        .ok_or(CertificateError::UnknownRevocationStatus)
 }
 
 fn without_subject_constraints<'a>(anchor: &'a TrustAnchor<'_>) -> TrustAnchor<'a> {
@@ -148,6 +131,7 @@ fn without_subject_constraints<'a>(anchor: &'a TrustAnchor<'_>) -> TrustAnchor<'
 
 fn find_path(
     trust: &Trust,
+    lists: &[&CertRevocationList<'_>],
     algorithms: &[OriginalVerifier<'_>],
     side: Side,
     chain: &[CertificateDer<'_>],
@@ -164,8 +148,7 @@ fn find_path(
         Side::Server => KeyUsage::server_auth(),
     };
     // If any revocation list is configured, every CA in the chain must have one.
-    let crl_refs: Vec<_> = trust.crls.iter().collect();
-    let revocation = RevocationOptionsBuilder::new(&crl_refs).ok();
+    let revocation = RevocationOptionsBuilder::new(lists).ok();
     let revocation =
         revocation.map(|it| it.with_expiration_policy(ExpirationPolicy::Enforce).build());
     let (leaf, roots) = (EndEntityCert::try_from(leaf)?, &trust.authorities.roots);

@@ -9,6 +9,7 @@
 //! - `identity`, `trust` and `suites`: this side's certificate, trusted CAs, cipher suites
 //! - `normalize`, `chain` and `refusal`: prepare and verify certificates, and explain failures
 //! - `policies` and `subtrees`: the constraints that webpki can't check
+//! - `revocation`: chooses among a CA's revocation lists
 //! - `verify`: implements rustls's verifier traits with `chain` and `pss`
 //! - `reload`: rebuilds a configuration when its files change
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
@@ -35,6 +36,7 @@ mod policies;
 mod pss;
 mod refusal;
 mod reload;
+mod revocation;
 mod server;
 mod settings;
 pub mod store;

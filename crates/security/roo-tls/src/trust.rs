@@ -3,13 +3,13 @@
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use rustls::{DistinguishedName, RootCertStore};
-use webpki::{CertRevocationList, OwnedCertRevocationList};
 
 use crate::certificate::{is_authority, is_version_1_root, parse};
 use crate::der;
 use crate::error::{TlsError, Warning};
 use crate::files::{CRL_FILES, Files, StoreFile};
 use crate::lifetime::{ItemKind, Lifetime, LoadedItem};
+use crate::revocation::RevocationList;
 use crate::settings::{Pinning, Role, TlsSettings};
 use crate::store;
 
@@ -30,7 +30,7 @@ pub(crate) struct Trust {
     /// come from a trust store, they are in the same order as `pinned`.
     pub(crate) subjects: Vec<DistinguishedName>,
     /// The revocation lists; empty if revocation isn't checked.
-    pub(crate) crls: Vec<CertRevocationList<'static>>,
+    pub(crate) crls: Vec<RevocationList>,
     /// The CAs of a configured trust store, and the revocation lists.
     pub(crate) items: Vec<LoadedItem>,
 }
@@ -144,7 +144,7 @@ fn revocation_lists(
     settings: &TlsSettings,
     files: &Files,
     warnings: &mut Vec<Warning>,
-) -> Result<(Vec<CertRevocationList<'static>>, Vec<LoadedItem>), TlsError> {
+) -> Result<(Vec<RevocationList>, Vec<LoadedItem>), TlsError> {
     if !settings.crl && !settings.ocsp {
         return Ok((Vec::new(), Vec::new()));
     }
@@ -160,7 +160,7 @@ fn revocation_lists(
         let text = "OCSP isn't supported; the revocation lists are used instead";
         warnings.push(Warning::new("ocsp", text));
     }
-    let (mut lists, mut items) = (Vec::<CertRevocationList<'_>>::new(), Vec::new());
+    let (mut lists, mut items) = (Vec::new(), Vec::new());
     for (path, bytes) in &files.crls {
         let found = if bytes.first() == Some(&der::SEQUENCE) {
             vec![bytes.clone()]
@@ -182,17 +182,15 @@ fn revocation_lists(
                     path: path.clone(),
                 }),
             );
-            let list = OwnedCertRevocationList::from_der(&list).map_err(|error| {
+            let list = RevocationList::from_der(&list).map_err(|error| {
                 let text = format!(
                     "cannot use {} ({error}): it must be a complete revocation list of version 2",
                     path.display()
                 );
                 TlsError::new(CRL_FILES, text)
             })?;
-            lists.push(list.into());
+            lists.push(list);
         }
     }
-    // webpki verifies only the first list that seems to fit, so a complete one must come first.
-    lists.sort_by_key(|it| it.issuing_distribution_point().is_some());
     Ok((lists, items))
 }
