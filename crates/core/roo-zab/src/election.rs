@@ -677,7 +677,7 @@ const fn result_of(ballot: Ballot) -> ElectionResult {
 }
 
 /// The vote of a server that has no candidate.
-const ABSTENTION: Vote = Vote {
+pub(crate) const ABSTENTION: Vote = Vote {
     peer_epoch: 0,
     zxid: Zxid(i64::MIN),
     leader: NO_VOTE,

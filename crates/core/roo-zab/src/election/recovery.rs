@@ -43,9 +43,11 @@ impl Election {
             return false;
         }
         if membership.is_voter(from) {
+            let reported_epoch = notification.report.map_or(0, |it| it.position.epoch);
             let latest = LatestVote {
                 vote: notification.vote,
                 highest_known_position: notification.highest_known_position,
+                has_history: notification.vote.peer_epoch.max(reported_epoch) > 0,
                 has_other_voters: notification
                     .ensemble
                     .voters()
@@ -176,12 +178,15 @@ impl Election {
     /// Whether this recovering server may lead: its history is a valid prefix, and the intact
     /// voters aren't a quorum. Without this exception, a new ensemble could never start, nor could
     /// one whose directories were all copied.
+    ///
+    /// An intact quorum must choose among itself, even if this server is ahead: a former standalone
+    /// server may have its own writes in place of committed ones.
     fn may_lead_while_recovering(&self, server: &Server) -> bool {
         // Apache's servers don't report that they're recovering, but epoch 0 shows that one is
         // empty.
         let is_intact = |id| {
             let latest = self.tally.latest_votes.get(&id);
-            latest.is_some_and(|it| it.highest_known_position.is_none() && it.vote.peer_epoch > 0)
+            latest.is_some_and(|it| it.highest_known_position.is_none() && it.has_history)
                 && server
                     .connectivity
                     .forced_voters()

@@ -65,6 +65,9 @@ pub(super) struct LatestVote {
     pub(super) vote: Vote,
     /// Set if the voter is recovering: the highest position that it's known to have reached.
     pub(super) highest_known_position: Option<Position>,
+    /// Whether the voter has adopted an epoch, or votes for a server that has. Its vote alone doesn't
+    /// show that, because it may abstain.
+    pub(super) has_history: bool,
     /// Whether the voter's ensemble has voters that this server's lacks.
     pub(super) has_other_voters: bool,
 }

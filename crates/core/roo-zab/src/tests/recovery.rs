@@ -4,7 +4,8 @@ use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
 use super::harness::{World, config, ensemble, notified, recovered, started, zxids};
-use crate::message::{LinkId, PeerState};
+use crate::election::ABSTENTION;
+use crate::message::{LinkId, PeerState, Report};
 use crate::{Event, RecoveredState};
 
 /// Servers that have all committed one write, and the leader followed by the others.
@@ -396,4 +397,31 @@ fn a_former_standalone_server_gets_a_snapshot_from_a_leader_without_tokens() {
         world.advance(5_000);
     }
     assert_eq!(world.node(a).disk.history, world.node(b).disk.history);
+}
+
+#[test]
+fn a_former_standalone_server_does_not_lead_while_a_voter_of_an_intact_quorum_abstains() {
+    for (epoch, leads) in [(1, false), (0, true)] {
+        let mut known = recovered(ensemble(0, &[1, 2, 3], &[]));
+        known.recovering = Some(Recovering {
+            cause: Cause::Outdated,
+            highest_known_position: Position::of(known.applied),
+        });
+        let (mut zab, mut effects) = started(config(ServerId(3)), known);
+        // Server 1 has restarted with another list, and waits for the servers in it.
+        let mut abstention = notified(1, PeerState::Looking, 1, 1, 0);
+        if let Event::Notified { notification, .. } = &mut abstention {
+            notification.vote = ABSTENTION;
+            notification.report = Some(Report {
+                position: Position::of(Zxid::new(epoch, 0)),
+                reaches_receiver: true,
+                is_cut_off: false,
+                is_forced: false,
+            });
+        }
+        for event in [notified(2, PeerState::Looking, 1, 2, 2), abstention] {
+            zab.handle(Time(1), event, &mut effects);
+        }
+        assert_eq!(zab.status().vote.leader == ServerId(3), leads);
+    }
 }
