@@ -202,15 +202,20 @@ pub(crate) fn end_if_waiting_for_operator(world: &mut World, broken: &[usize]) {
 }
 
 fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
+    let active = world.invariants.durability.active();
+    // In Apache's packets, a server that has never served looks like one that has lost its disk. With
+    // any packets, it only knows the voters in its configuration, and ignores the others.
+    let can_vote_as_new = |it: &Process| {
+        let list = &it.storage.host.configured;
+        world.options.apache_links == 0 && active.voters().all(|id| list.is_voter(id))
+    };
     let trusts = |id| {
         let at = world.position(id).filter(|at| !broken.contains(at));
-        // In Apache's packets, a server that has never served looks like one that has lost its disk.
-        let health = at.map(|at| &world.servers[at].health);
-        let has_own_packets = world.options.apache_links == 0;
-        health.is_some_and(|it| it.recovering.is_none() && (it.has_served || has_own_packets))
+        at.map(|at| &world.servers[at]).is_some_and(|it| {
+            it.health.recovering.is_none() && (it.health.has_served || can_vote_as_new(it))
+        })
     };
     let has_faults = !broken.is_empty() || world.servers.iter().any(|it| it.health.is_damaged);
-    let active = world.invariants.durability.active();
     let known = || world.servers.iter().filter_map(Process::zab);
     let proposed = known()
         .map(Zab::last_seen_ensemble)
