@@ -47,6 +47,9 @@ const ABOUT_REVOCATION: [&str; 7] = [
     "onlysomereasons",
 ];
 
+/// An exception to [`ABOUT_REVOCATION`]: a key that may only sign lists has signed its leaf.
+const SIGNED_BY_LIST_KEY: &str = "InvalidBasicSelfIssuedCRLSigningKeyTest8";
+
 /// Valid cases that we refuse on purpose.
 struct Difference {
     reason: &'static str,
@@ -164,7 +167,9 @@ pub(crate) fn run() -> Result<()> {
         let case = Case::read(message, &leaves, &dir)?;
         failures.extend(case.failure(&anchor, Revocation::Checked));
         let name = case.name.to_lowercase();
-        if case.is_valid() || !ABOUT_REVOCATION.iter().any(|it| name.contains(it)) {
+        let is_about_revocation =
+            ABOUT_REVOCATION.iter().any(|it| name.contains(it)) && case.name != SIGNED_BY_LIST_KEY;
+        if case.is_valid() || !is_about_revocation {
             failures.extend(case.failure(&anchor, Revocation::Ignored));
         }
     }
