@@ -65,7 +65,7 @@ fn describe(loss: &DataLoss, is_member: bool) -> String {
     };
     let risk = match &loss.former_ensemble {
         Some(members) => format!(
-            "this server leaves its ensemble ({members}) for good. If those servers still run, \
+            "this server leaves its ensemble ({members}). If those servers still run, \
              neither side sees the other's writes"
         ),
         None if is_member => "none if the other servers have the missing changes. This server \
