@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use roo_testkit::process::kill_at_exit;
 
 use build::Features;
@@ -34,9 +34,9 @@ const HELP: &str = "cargo xtask COMMAND
                            simulate ensembles with faults (docs/internals/simulation.md)
   coverage                 measure which lines the simulator reaches (docs/internals/search.md)
   search [--minutes N] [PART ...]
-                           run all random tests with new seeds (docs/internals/search.md)
-  fuzz [--minutes N] [TARGET]
-                           feed random bytes to the decoders (docs/internals/fuzzing.md)
+                           run all random tests with new seeds, by default for an hour (docs/internals/search.md)
+  fuzz [--minutes N] [TARGET ...]
+                           feed random bytes to each decoder, by default for ten minutes (docs/internals/fuzzing.md)
   interop KIND             test with real servers and clients: `cargo xtask interop --help`
   chaos [--minutes N] [--servers N | --kinds jjr] [--seed S]
                            test an ensemble of real processes with faults (docs/internals/chaos.md)
@@ -65,6 +65,12 @@ fn main() -> ExitCode {
         Some((command, rest)) => (command.as_str(), rest),
         None => ("help", &[][..]),
     };
+    let is_help = |it: &str| ["help", "--help", "-h"].contains(&it);
+    let lacks_own_help = ["coverage", "fuzz", "search"].contains(&command);
+    if is_help(command) || (lacks_own_help && rest.iter().any(|it| is_help(it))) {
+        print!("{HELP}");
+        return ExitCode::SUCCESS;
+    }
     let done = match command {
         "ci" => ci::run(rest),
         // For internal use: `ci` starts a process for each step.
@@ -86,12 +92,12 @@ fn main() -> ExitCode {
         "publish" => release::publish::run(rest),
         "packages" => packages::run(rest),
         "sim" => simulator::run(rest),
-        "coverage" => simulator::coverage::measure(),
+        "coverage" if rest.is_empty() => simulator::coverage::measure(),
+        "coverage" => Err(anyhow!("coverage takes no arguments")),
         "search" => search::run(rest, Features::Default),
-        _ => {
-            print!("{HELP}");
-            Ok(())
-        }
+        _ => Err(anyhow!(
+            "no command is called {command:?}; `cargo xtask` lists them"
+        )),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -78,7 +78,7 @@ pub(crate) fn run(arguments: &[impl AsRef<str>], features: Features) -> Result<(
     println!("\n{}", search.findings.report());
     ensure!(
         search.findings.is_empty(),
-        "the search has found faults; its logs are in target/search"
+        "the search has found faults, or a part couldn't run; the logs are in target/search"
     );
     Ok(())
 }

@@ -4,6 +4,7 @@
 mod watchdog;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use clap::Parser;
+use clap::{Parser, value_parser};
 use roo_sim::options::Options;
 use roo_sim::run::{Verdict, run};
 use roo_sim::world::Counts;
@@ -25,14 +26,14 @@ struct Arguments {
     #[arg(long)]
     seeds: Option<u64>,
     /// First seed [default: random, and printed]
-    #[arg(long)]
+    #[arg(long, value_parser = value_parser!(u64).range(..=u64::MAX / 2))]
     seed: Option<u64>,
     /// Stop after this time
     #[arg(long)]
     minutes: Option<f64>,
     /// Number of threads, each running whole seeds [default: one per core]
     #[arg(long)]
-    jobs: Option<usize>,
+    jobs: Option<NonZeroUsize>,
     /// Leave out seeds in which no servers speak Apache's protocol
     #[arg(long)]
     apache: bool,
@@ -52,31 +53,31 @@ struct Arguments {
     #[arg(long)]
     verbose: bool,
     /// Run users with the real client and its recipes on whole ensembles
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     recipes: bool,
     /// Make every disk and link slow, break nothing, and check that nobody notices more than that
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     slow: bool,
     /// Make many links slower than the writers, in addition to the other faults
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     backlogs: bool,
     /// Change the members with commands, then restore servers from before the changes
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     members: bool,
     /// Run a standalone server
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     standalone: bool,
     /// Let two reset servers begin a second history, and check that the third keeps the first
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     lost_majority: bool,
     /// Restore, move and empty directories, and follow the advice of `roo status`
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     operator: bool,
     /// Lose servers and logs, and check that one `roo recover` keeps the best history
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     forced_recovery: bool,
     /// Make each known mistake of users in turn, and report the first seed that reveals it
-    #[arg(long)]
+    #[arg(long, conflicts_with = "seed")]
     naive: bool,
     /// Write the seeds' traces to this directory, for `cargo xtask spec --traces`
     #[arg(long, value_name = "DIR")]
@@ -88,7 +89,7 @@ struct Arguments {
     injected_bugs: bool,
     /// With --injected-bugs: don't change the table
     #[cfg(feature = "injected-bugs")]
-    #[arg(long)]
+    #[arg(long, requires = "injected_bugs")]
     check: bool,
 }
 
@@ -126,8 +127,10 @@ impl Arguments {
     }
 
     fn jobs(&self) -> usize {
-        self.jobs
-            .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+        let jobs = self
+            .jobs
+            .or_else(|| std::thread::available_parallelism().ok());
+        jobs.map_or(1, usize::from)
     }
 }
 
