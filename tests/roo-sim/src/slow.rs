@@ -11,8 +11,8 @@ use crate::world::World;
 
 const SECOND_US: u64 = 1_000_000;
 /// The time to notice a frozen leader over 400 kB/s: the timeout, a heartbeat, 256 KiB of data, and
-/// three times the routers' delay.
-const NOTICE_US: u64 = 1_200_000;
+/// three times the delay of the routers' 32 KiB.
+const NOTICE_US: u64 = (500 + 100 + 656 + 3 * 82) * 1_000;
 /// The syncs of a failover: up to three to finish the old epoch's writes, two for the records that a
 /// follower lacks if they begin a log, and the election's own four.
 const FAILOVER_SYNCS: u64 = 9;
