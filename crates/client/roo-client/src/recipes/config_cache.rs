@@ -4,7 +4,10 @@
 
 mod tree;
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::subtree::{Follower, Size};
 use crate::{Client, ErrorKind, Result};
@@ -81,14 +84,45 @@ impl Default for CacheLimits {
 /// }
 /// # }
 /// ```
-#[derive(Debug)]
 pub struct ConfigCache {
+    /// The stream owns the update that is under way, so a cancelled call doesn't restart it. The
+    /// mutex is never locked; it only makes the cache `Sync`.
+    trees: Mutex<BoxStream<'static, Result<Tree>>>,
+    tree: Arc<Tree>,
+}
+
+impl fmt::Debug for ConfigCache {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("ConfigCache");
+        fields.field("tree", &self.tree).finish_non_exhaustive()
+    }
+}
+
+/// Produces one tree after another.
+struct Updater {
     path: String,
     limits: CacheLimits,
     follower: Follower,
-    /// Whether an update has begun, and has failed or was cancelled.
-    is_update_unfinished: bool,
-    tree: Arc<Tree>,
+    /// Whether the last update has succeeded, so that the next one must wait for a change.
+    is_current: bool,
+}
+
+impl Updater {
+    async fn next_tree(&mut self) -> Result<Tree> {
+        if self.is_current {
+            self.follower.wait().await?;
+        }
+        self.is_current = false;
+        let check = |size| self.limits.check(&self.path, size);
+        let as_of = loop {
+            match self.follower.update(check).await {
+                Err(error) if has_kind(&error, &ErrorKind::TooManyChanges) => {}
+                updated => break updated?,
+            }
+        };
+        self.is_current = true;
+        Ok(Tree::new(&self.path, as_of, self.follower.nodes().clone()))
+    }
 }
 
 impl ConfigCache {
@@ -111,11 +145,17 @@ impl ConfigCache {
         path: &str,
         limits: CacheLimits,
     ) -> Result<Self> {
-        let mut cache = Self {
+        let updater = Updater {
             path: path.to_owned(),
             limits,
             follower: Follower::start(client, path, |_, _| false).await?,
-            is_update_unfinished: false,
+            is_current: false,
+        };
+        let trees = stream::unfold(updater, |mut updater| async move {
+            Some((updater.next_tree().await, updater))
+        });
+        let mut cache = Self {
+            trees: Mutex::new(trees.boxed()),
             tree: Arc::default(),
         };
         cache.update().await?;
@@ -129,15 +169,12 @@ impl ConfigCache {
     }
 
     /// Waits until the subtree has changed, updates [`ConfigCache::tree`], and returns the
-    /// differences. This method is cancel-safe.
+    /// differences. This method is cancel-safe: the next call continues an update that has begun.
     ///
     /// # Errors
     /// Like [`ConfigCache::open`]. Unless the session is lost, you can call this again.
     pub async fn changed(&mut self) -> Result<Vec<Change>> {
         loop {
-            if !self.is_update_unfinished {
-                self.follower.wait().await?;
-            }
             let changes = self.update().await?;
             if !changes.is_empty() {
                 return Ok(changes);
@@ -145,19 +182,12 @@ impl ConfigCache {
         }
     }
 
-    /// Replaces the tree by the current one, and returns the differences.
+    /// Replaces the tree by the next one, and returns the differences.
     async fn update(&mut self) -> Result<Vec<Change>> {
-        self.is_update_unfinished = true;
-        let check = |size| self.limits.check(&self.path, size);
-        let as_of = loop {
-            match self.follower.update(check).await {
-                Err(error) if has_kind(&error, &ErrorKind::TooManyChanges) => {}
-                updated => break updated?,
-            }
-        };
-        let tree = Tree::new(&self.path, as_of, self.follower.nodes().clone());
+        let trees = self.trees.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let tree = trees.next().await.expect("the stream never ends")?;
         let changes = tree.changes_since(&self.tree);
-        (self.tree, self.is_update_unfinished) = (Arc::new(tree), false);
+        self.tree = Arc::new(tree);
         Ok(changes)
     }
 }

@@ -92,7 +92,8 @@ impl Follower {
     }
 
     /// Brings the copy to a state that includes everything this session has seen, and returns its
-    /// zxid. Calls `check` whenever the copy has grown. This method is cancel-safe.
+    /// zxid. Calls `check` whenever the copy has grown. This method is cancel-safe, but the next call may
+    /// have to read the whole subtree again.
     ///
     /// # Errors
     /// The first error of `check`; `NoAuth` without permission to read a node;

@@ -1,5 +1,6 @@
 //! Tests of the configuration cache and the configuration watcher.
 
+use futures_util::FutureExt;
 use roo_client::recipes::{CacheLimits, ChangeKind, ConfigCache, ConfigWatcher};
 use roo_client::{Multi, Version};
 
@@ -38,6 +39,21 @@ async fn a_cache_follows_its_tree() {
         soon(cache.changed()).await.unwrap();
     }
     assert!(cache.tree().as_of() > before.as_of());
+}
+
+#[tokio::test]
+async fn a_cache_catches_up_although_every_call_is_cancelled_before_a_reply() {
+    let (_fixture, clients) = setup(1).await;
+    let client = &clients[0];
+    let mut cache = ConfigCache::open(client, "/config").await.unwrap();
+    put(client, "/config", "1").await;
+    soon(async {
+        while cache.changed().now_or_never().is_none() {
+            client.exists("/").await.unwrap();
+        }
+    })
+    .await;
+    assert_eq!(cache.tree().data("/config").unwrap(), "1");
 }
 
 #[tokio::test]
