@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::x509::X509Name;
 
@@ -42,8 +41,8 @@ impl Lifetime {
         }
     }
 
-    pub(crate) fn of_revocation_list(der: &[u8]) -> Option<Self> {
-        let (_, list) = CertificateRevocationList::from_der(der).ok()?;
+    /// Returns `None` for a list that doesn't say when it expires.
+    pub(crate) fn of_revocation_list(list: &CertificateRevocationList<'_>) -> Option<Self> {
         Some(Self {
             subject: printable(list.issuer()),
             issuer: printable(list.issuer()),

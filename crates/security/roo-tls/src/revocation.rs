@@ -3,6 +3,8 @@
 //! webpki verifies only the first list that has the issuer's name and seems to cover a certificate.
 //! It refuses the certificate if that list has expired or has another signer, and ignores all others.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use webpki::{CertRevocationList, OwnedCertRevocationList};
@@ -12,25 +14,25 @@ use x509_parser::oid_registry::OID_X509_EXT_CRL_DISTRIBUTION_POINTS;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
+use crate::lifetime::Lifetime;
+
 /// A revocation list, with the fields that webpki doesn't expose.
 #[derive(Debug)]
 pub(crate) struct RevocationList {
     list: CertRevocationList<'static>,
     /// Names the key that has signed the list. A CA keeps its name when it changes its key.
     key_id: Option<Vec<u8>>,
-    /// When the list expires, in seconds since 1970.
-    next_update: Option<u64>,
+    pub(crate) lifetime: Option<Lifetime>,
 }
 
 impl RevocationList {
     pub(crate) fn from_der(der: &[u8]) -> Result<Self, webpki::Error> {
         let parsed = CertificateRevocationList::from_der(der).ok().map(|it| it.1);
         let parsed = parsed.as_ref();
-        let next_update = parsed.and_then(CertificateRevocationList::next_update);
         Ok(Self {
             list: OwnedCertRevocationList::from_der(der)?.into(),
             key_id: parsed.and_then(|it| Some(signer_key_id(it.extensions())?.to_vec())),
-            next_update: next_update.and_then(|it| it.timestamp().try_into().ok()),
+            lifetime: parsed.and_then(Lifetime::of_revocation_list),
         })
     }
 }
@@ -55,10 +57,11 @@ pub(crate) fn best_first<'a, 'c>(
     now: UnixTime,
 ) -> Vec<&'a CertRevocationList<'a>> {
     let signers: Vec<_> = chain.map(|it| signer_key_id(it.extensions())).collect();
+    let now = UNIX_EPOCH + Duration::from_secs(now.as_secs());
     let mut lists: Vec<_> = lists.iter().collect();
     lists.sort_by_key(|it| {
         let has_other_signer = it.key_id.is_some() && !signers.contains(&it.key_id.as_deref());
-        let has_expired = it.next_update.is_some_and(|end| now.as_secs() >= end);
+        let has_expired = it.lifetime.as_ref().is_some_and(|it| now >= it.valid.to);
         (has_other_signer, has_expired, is_partial(&it.list))
     });
     lists.into_iter().map(|it| &it.list).collect()

@@ -8,7 +8,7 @@ use crate::certificate::{is_authority, is_version_1_root, parse};
 use crate::der;
 use crate::error::{TlsError, Warning};
 use crate::files::{CRL_FILES, Files, StoreFile};
-use crate::lifetime::{ItemKind, Lifetime, LoadedItem};
+use crate::lifetime::{ItemKind, LoadedItem};
 use crate::revocation::RevocationList;
 use crate::settings::{Pinning, Role, TlsSettings};
 use crate::store;
@@ -174,14 +174,6 @@ fn revocation_lists(
             return Err(TlsError::new(CRL_FILES, text));
         }
         for list in found {
-            items.extend(
-                Lifetime::of_revocation_list(&list).map(|lifetime| LoadedItem {
-                    kind: ItemKind::RevocationList,
-                    lifetime,
-                    key: CRL_FILES,
-                    path: path.clone(),
-                }),
-            );
             let list = RevocationList::from_der(&list).map_err(|error| {
                 let text = format!(
                     "cannot use {} ({error}): it must be a complete revocation list of version 2",
@@ -189,6 +181,12 @@ fn revocation_lists(
                 );
                 TlsError::new(CRL_FILES, text)
             })?;
+            items.extend(list.lifetime.clone().map(|lifetime| LoadedItem {
+                kind: ItemKind::RevocationList,
+                lifetime,
+                key: CRL_FILES,
+                path: path.clone(),
+            }));
             lists.push(list);
         }
     }
