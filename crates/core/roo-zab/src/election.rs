@@ -462,7 +462,8 @@ impl Election {
         // others' election, again and again.
         let is_final = |id| {
             let latest = self.tally.latest_votes.get(&id);
-            agrees(id) && !latest.is_some_and(|it| it.has_other_voters)
+            let mut voters = latest.into_iter().flat_map(|it| it.ensemble.voters());
+            agrees(id) && voters.all(|voter| server.membership.is_voter(voter))
         };
         let mut others = server.membership.other_voters().into_iter();
         if others.all(|id| is_final(id) || server.connectivity.is_absent(id)) {

@@ -8,6 +8,7 @@
 //! See section C of docs/internals/protocol.md.
 
 use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 
 use roo_proto::ids::ServerId;
 use roo_proto::recovery::{Position, Recovering};
@@ -16,7 +17,7 @@ use super::tally::{Ballot, LatestVote};
 use super::{Election, own_vote};
 use crate::injected_bugs::Bug;
 use crate::message::{Notification, PeerState, Vote};
-use crate::quorum::weight;
+use crate::quorum::{is_quorum, weight};
 use crate::server::Server;
 
 /// How long a forced or new server waits for voters that it can't reach, in ticks. It only matters
@@ -48,13 +49,11 @@ impl Election {
                 vote: notification.vote,
                 highest_known_position: notification.highest_known_position,
                 has_history: notification.vote.peer_epoch.max(reported_epoch) > 0,
-                has_other_voters: notification
-                    .ensemble
-                    .voters()
-                    .any(|id| !membership.is_voter(id)),
+                ensemble: Arc::clone(&notification.ensemble),
             };
+            let is_new = previous_vote.as_ref() != Some(&latest);
             self.tally.latest_votes.insert(from, latest);
-            return previous_vote != Some(latest);
+            return is_new;
         }
         // A server that knows a later ensemble may be a voter again.
         let is_former = weight(membership.persisted(), from) > 0
@@ -180,7 +179,9 @@ impl Election {
     /// one whose directories were all copied.
     ///
     /// An intact quorum must choose among itself, even if this server is ahead: a former standalone
-    /// server may have its own writes in place of committed ones.
+    /// server may have its own writes in place of committed ones. Such a server has also forgotten its
+    /// ensemble, and its new list may be another. So it counts by the intact voters' ensembles, too, and
+    /// assumes that their other voters are intact.
     fn may_lead_while_recovering(&self, server: &Server) -> bool {
         // Apache's servers don't report that they're recovering, but epoch 0 shows that one is
         // empty.
@@ -192,7 +193,15 @@ impl Election {
                     .forced_voters()
                     .all(|forced| forced != id)
         };
-        !server.log.needs_snapshot() && !server.membership.has_quorum(is_intact)
+        let votes = &self.tally.latest_votes;
+        let may_be_intact = |id| is_intact(id) || (id != server.me() && !votes.contains_key(&id));
+        let has_other_quorum = server.log.lineage.has_own_records(None)
+            && votes
+                .iter()
+                .any(|(id, it)| is_intact(*id) && is_quorum(&it.ensemble, may_be_intact));
+        !(server.log.needs_snapshot()
+            || server.membership.has_quorum(is_intact)
+            || has_other_quorum)
     }
 
     /// Whether others have elected this server, although it's recovering and hasn't voted for

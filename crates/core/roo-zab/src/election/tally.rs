@@ -60,7 +60,7 @@ impl Tally {
 }
 
 /// The latest vote of a looking voter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LatestVote {
     pub(super) vote: Vote,
     /// Set if the voter is recovering: the highest position that it's known to have reached.
@@ -68,8 +68,8 @@ pub(super) struct LatestVote {
     /// Whether the voter has adopted an epoch, or votes for a server that has. Its vote alone doesn't
     /// show that, because it may abstain.
     pub(super) has_history: bool,
-    /// Whether the voter's ensemble has voters that this server's lacks.
-    pub(super) has_other_voters: bool,
+    /// The voter's ensemble, which may differ from this server's.
+    pub(super) ensemble: Arc<Ensemble>,
 }
 
 /// A vote that another server sent, with the sender's round and state.

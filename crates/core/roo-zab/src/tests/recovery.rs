@@ -425,3 +425,36 @@ fn a_former_standalone_server_does_not_lead_while_a_voter_of_an_intact_quorum_ab
         assert_eq!(zab.status().vote.leader == ServerId(3), leads);
     }
 }
+
+#[test]
+fn a_former_standalone_server_with_another_list_does_not_lead_against_an_intact_quorum() {
+    // Servers 1 and 2 remember the ensemble of 1, 2 and 3. Those in `empty` have no data.
+    let leads = |list: &[i64], empty: &[i64]| {
+        let mut known = recovered(ensemble(0, list, &[]));
+        known.lineage.continue_standalone(known.applied, 7);
+        known.recovering = Some(Recovering {
+            cause: Cause::Outdated,
+            highest_known_position: Position::of(known.applied),
+        });
+        let (mut zab, mut effects) = started(config(ServerId(3)), known);
+        for id in list.iter().filter(|id| **id != 3) {
+            let mut event = notified(*id, PeerState::Looking, 1, *id, 2);
+            if let Event::Notified { notification, .. } = &mut event
+                && empty.contains(id)
+            {
+                notification.vote = ABSTENTION;
+                notification.ensemble = ensemble(0, list, &[]);
+                notification.highest_known_position = Some(Position::default());
+            }
+            zab.handle(Time(1), event, &mut effects);
+        }
+        zab.status().vote.leader == ServerId(3)
+    };
+    assert!(!leads(&[1, 2, 3, 4, 5], &[4, 5]));
+    assert!(!leads(&[1, 2, 3, 4], &[4]));
+    // Server 1 isn't asked, and may be intact.
+    assert!(!leads(&[2, 3], &[]));
+    assert!(!leads(&[2, 3, 4], &[4]));
+    assert!(leads(&[1, 2, 3, 4, 5], &[1, 4, 5]));
+    assert!(leads(&[3, 4, 5], &[4, 5]));
+}
