@@ -204,7 +204,8 @@ impl VerifiedRepair {
         ensure_current(store, &self.repair.baseline)?;
         let snapshot = self.snapshot?;
         let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &file_timestamp(now))?;
-        store.move_damaged(&self.repair.damage, &snapshot, &mut replaced)?;
+        let (damage, rolled_at) = (&self.repair.damage, self.repair.rolled_at);
+        store.move_damaged(damage, rolled_at, &snapshot, &mut replaced)?;
         scrubber.unrepaired = None;
         Ok(replaced)
     }

@@ -1,8 +1,8 @@
 //! Moves logs and snapshots out of the data directory into [`ReplacedFiles`], when they are damaged
 //! or a leader's history replaces them.
 //!
-//! The newest file moves first, so that a crash leaves the older transactions without gaps (the
-//! [invariant](crate::invariants) *Newest first*).
+//! At the end of the history, the newest file moves first, so that a crash leaves the older
+//! transactions without gaps (the [invariant](crate::invariants) *Newest first*).
 
 use std::path::Path;
 
@@ -43,6 +43,31 @@ pub fn move_logs(
         .rev()
         .filter(should_move);
     files.try_for_each(|file| replaced.logs.move_in(disk, &dir.logs, &file.path))
+}
+
+/// Moves the beginning of the history to `replaced`: the snapshots that `should_move` selects, and then
+/// `logs`, which must be the oldest ones. There may be thousands, so they share their syncs.
+///
+/// The last of `logs` is the damaged one. It only moves once the others are gone for good, so that after a
+/// crash, the next scrub finds it again and finishes the work.
+pub(crate) fn move_oldest(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    should_move: impl FnMut(&SnapshotFile) -> bool,
+    logs: &[LogFile],
+    replaced: &mut ReplacedFiles,
+) -> Result<(), StoreError> {
+    let Some((last, older)) = logs.split_last() else {
+        return Ok(());
+    };
+    let snapshots = list_snapshots(disk, &dir.snapshots)?.into_iter();
+    let snapshots = snapshots.filter(should_move).map(|file| file.path);
+    replaced
+        .snapshots
+        .move_all_in(disk, &dir.snapshots, snapshots)?;
+    let older = older.iter().map(|log| &log.path);
+    replaced.logs.move_all_in(disk, &dir.logs, older)?;
+    replaced.logs.move_in(disk, &dir.logs, &last.path)
 }
 
 /// Moves all logs and snapshots to `replaced`, except `snapshot`, which must be durable and newer

@@ -48,6 +48,8 @@
 //!   again: an outdated log in a copy of a running server, and a lost log directory.
 //! - **Newest first.** When the end of the history is removed, the newest file goes first, and each
 //!   removal is durable before the next. A crash leaves a prefix of the history, without gaps.
+//! - **No gaps.** When a repair removes a log that a snapshot covers, the older logs go with it. After
+//!   a rollback, Apache ZooKeeper would pass the gap on to its learners.
 //! - **Safe purges.** A purge keeps the newest complete snapshot, and the logs after it.
 //! - **No silent loss.** Data that a leader's history replaces is deleted at once only if that
 //!   history is proven to contain it. Otherwise, it's moved aside. If the ensemble is known to have

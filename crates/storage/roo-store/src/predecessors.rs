@@ -94,11 +94,6 @@ impl Predecessors {
         (epoch == zxid.epoch()).then(|| zxid.next())
     }
 
-    /// Whether the predecessor of an epoch is known.
-    pub(crate) fn has(&self, epoch: u32) -> bool {
-        self.entries.contains_key(&epoch)
-    }
-
     /// Sets the predecessor of `epoch`. Returns whether that changed its entry.
     pub(crate) fn insert(&mut self, epoch: u32, predecessor: Zxid) -> bool {
         self.entries.insert(epoch, predecessor) != Some(predecessor)

@@ -278,7 +278,19 @@ impl ReplacedDir {
         dir: &Path,
         path: &Path,
     ) -> Result<(), StoreError> {
-        self.move_in_unsynced(disk, path)?;
+        self.move_all_in(disk, dir, [path])
+    }
+
+    /// Durably moves files from `dir` to this destination. After a crash, any of them may have moved.
+    pub(crate) fn move_all_in(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        paths: impl IntoIterator<Item = impl AsRef<Path>>,
+    ) -> Result<(), StoreError> {
+        for path in paths {
+            self.move_in_unsynced(disk, path.as_ref())?;
+        }
         sync_all(disk, self.changed_dirs().chain([SyncTarget::Dir(dir)]))
     }
 

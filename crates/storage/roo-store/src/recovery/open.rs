@@ -668,8 +668,9 @@ fn move_aside(
     let mut moved = Vec::new();
     let mut rewritten = None;
     // Logs can overlap, so the names don't show which ones follow the last verified record. A later
-    // log that stayed would be replayed at the next start.
-    let mut is_later = scan.last_log.is_none() && damaged.is_some();
+    // log that stayed would be replayed at the next start. If no record follows the snapshot, the
+    // logs may end before it, so none stays (invariant *No gaps*).
+    let mut is_later = scan.last_log.is_none();
     for log in list_logs(disk, &dir.logs)? {
         let is_last = Some(&log.path) == scan.last_log.as_ref();
         if is_later || log.zxid > last {

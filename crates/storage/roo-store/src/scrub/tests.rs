@@ -15,7 +15,9 @@ use crate::retention::{Exemptions, purge};
 use crate::sim_disk::{Crash, SimDisk};
 use crate::small_file;
 use crate::snapshot_file::Trailer;
-use crate::testing::faults::{Fault, content, crash_at_every_step, edit, overwrite, used_len};
+use crate::testing::faults::{
+    Fault, assert_logs_have_no_gap, content, crash_at_every_step, edit, overwrite, used_len,
+};
 use crate::testing::hooked_disk::hooked;
 use crate::testing::server::{
     self, MEMBER, ROOT, STANDALONE, Server, begin_snapshot, path, whole_history, zxids,
@@ -37,11 +39,12 @@ fn scrub(server: &mut Server) -> Result<Vec<String>, StoreError> {
     let damage = damage_of(server);
     if !damage.is_empty() {
         server.store.roll()?;
-        let snapshot = server.snapshot(server.store.last())?;
+        let last = server.store.last();
+        let snapshot = server.snapshot(last)?;
         let mut replaced = server.replaced_files(Reason::Damaged)?;
         server
             .store
-            .move_damaged(&damage, &snapshot, &mut replaced)?;
+            .move_damaged(&damage, last, &snapshot, &mut replaced)?;
     }
     found.extend(damage.iter().map(StoreError::problem));
     Ok(found)
@@ -87,6 +90,9 @@ fn any_fault_in_any_file_is_repaired_from_memory() {
                     "{cell}"
                 );
                 assert_eq!(again.history, server.history, "{cell}");
+                if !found.is_empty() {
+                    assert_logs_have_no_gap(&disk, &server.history);
+                }
                 cells += 1;
             }
         }
@@ -158,6 +164,37 @@ fn no_snapshot_stays_before_a_gap_that_a_start_wouldnt_notice() {
     let left = list_snapshots(&disk, &path("")).unwrap();
     let left: Vec<Zxid> = left.iter().map(|file| file.zxid).collect();
     assert_eq!(left, [Zxid::new(2, 10), Zxid::new(2, 2)]);
+}
+
+#[test]
+fn a_log_whose_last_record_looks_torn_is_moved_aside() {
+    let (disk, mut server) = running(MEMBER);
+    edit(&disk, "log.200000006", |bytes| {
+        let end = used_len(bytes);
+        bytes[end - 100..].fill(0);
+    });
+    assert_eq!(scrub(&mut server).unwrap().len(), 1);
+    assert_eq!(content(&disk, &path("log.200000006")), None);
+}
+
+#[test]
+fn a_repair_keeps_the_later_logs_and_can_be_repeated_after_a_crash() {
+    let (disk, server) = running(MEMBER);
+    server.snapshot(Zxid::new(2, 5)).unwrap();
+    edit(&disk, "log.200000001", |bytes| bytes[100] ^= 1);
+    // A start reads the log that contains its snapshot's zxid.
+    server.snapshot(Zxid::new(2, 7)).unwrap();
+    let work =
+        |disk: &Arc<dyn Disk>, (): &mut ()| scrub(&mut Server::start(disk, MEMBER)?).map(drop);
+    crash_at_every_step(&disk, work, |disk, (), _| {
+        let mut server = Server::on(disk, MEMBER);
+        assert_eq!((server.cause(), &server.history), (None, &whole_history()));
+        scrub(&mut server).unwrap();
+        assert_logs_have_no_gap(disk, &whole_history());
+        assert!(content(disk, &path("log.200000006")).is_some());
+        let snapshots = list_snapshots(disk, &path("")).unwrap();
+        assert_eq!(snapshots.last().unwrap().zxid, Zxid::new(2, 5));
+    });
 }
 
 #[test]

@@ -6,14 +6,15 @@
 
 use std::sync::Arc;
 
+use roo_proto::ids::Zxid;
 use roo_proto::recovery::Position;
 
 use super::Store;
 use crate::disk::Disk;
 use crate::epoch_file::{self, EpochFile};
 use crate::error::StoreError;
-use crate::file_name::{SnapshotFile, list_logs};
-use crate::history_replacement::{move_logs, move_snapshots};
+use crate::file_name::{LogFile, SnapshotFile, list_logs};
+use crate::history_replacement::{move_oldest, move_snapshots};
 use crate::log_location::{self, LogLocation, PAIR_FILE};
 use crate::replaced_files::ReplacedFiles;
 use crate::salvage::KnownHistory;
@@ -109,35 +110,39 @@ impl Store {
         Ok(())
     }
 
-    /// Moves the files that the errors in `damage` name to `replaced`. The log must have been
-    /// rolled since the damage was found, and `snapshot` must contain every record before that
-    /// roll.
+    /// Moves the files that the errors in `damage` name to `replaced`. All logs and snapshots before a
+    /// damaged log go with it (invariant *No gaps*).
+    ///
+    /// The log must have been rolled at `rolled_at`, after the damage was found, and `snapshot` must
+    /// contain every record before that roll.
     ///
     /// # Errors
     /// If a file can't be moved.
     pub fn move_damaged(
         &self,
         damage: &[StoreError],
+        rolled_at: Zxid,
         snapshot: &SnapshotFile,
         replaced: &mut ReplacedFiles,
     ) -> Result<(), StoreError> {
-        let disk = self.disk.as_ref();
+        let (disk, dir) = (self.disk.as_ref(), &self.dir);
         let is_damaged = |path: &_| damage.iter().any(|error| error.path() == path);
-        // Removing a log leaves a gap. If the next log begins an epoch whose preceding zxid isn't
-        // recorded, a start from an older snapshot wouldn't notice the gap, so such snapshots are
-        // moved too.
-        let logs = list_logs(disk, &self.dir.logs)?;
-        let hidden_gap = logs.windows(2).rev().find_map(|pair| {
-            let next = pair[1].zxid;
-            let is_hidden = next.counter() <= 1 && !self.state.predecessors.has(next.epoch());
-            (is_damaged(pair[0].path.as_path()) && is_hidden).then_some(next)
-        });
         // The new snapshot may have replaced a damaged one with the same name.
-        let should_move = |file: &SnapshotFile| {
-            let is_unusable = is_damaged(&file.path) || Some(file.zxid) < hidden_gap;
-            is_unusable && file.path != snapshot.path
+        let is_unusable =
+            |file: &SnapshotFile| is_damaged(&file.path) && file.path != snapshot.path;
+        move_snapshots(disk, dir, is_unusable, replaced)?;
+        // If records are missing, the error names the directory, and any log may be incomplete.
+        let logs = list_logs(disk, &dir.logs)?;
+        let is_incomplete = |log: &LogFile| {
+            is_damaged(&log.path) || (is_damaged(&dir.logs) && log.zxid <= rolled_at)
         };
-        move_snapshots(disk, &self.dir, should_move, replaced)?;
-        move_logs(disk, &self.dir, |log| is_damaged(&log.path), replaced)
+        let Some(newest) = logs.iter().rposition(is_incomplete) else {
+            return Ok(());
+        };
+        let (moved, kept) = logs.split_at(newest + 1);
+        let needs_moved_logs = |file: &SnapshotFile| {
+            file.zxid < snapshot.zxid && kept.first().is_none_or(|log| file.zxid.next() < log.zxid)
+        };
+        move_oldest(disk, dir, needs_moved_logs, moved, replaced)
     }
 }

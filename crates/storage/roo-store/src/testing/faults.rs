@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use roo_proto::ids::Zxid;
 use rustix::io::Errno;
 
 use super::hooked_disk::hooked;
@@ -12,6 +13,8 @@ use super::server::path;
 use crate::disk::layer::Operation;
 use crate::disk::{Disk, SECTOR};
 use crate::error::StoreError;
+use crate::file_name::list_logs;
+use crate::log::reader::FileReader;
 use crate::sim_disk::{Crash, SimDisk};
 use crate::small_file;
 
@@ -138,4 +141,17 @@ pub(crate) fn crash_at_every_step<T: Default>(
         }
     }
     unreachable!("every run has an end");
+}
+
+/// Checks that the logs end with the end of `history`, and have all its records since their first one.
+/// An Apache leader would pass a gap on to its learners.
+pub(crate) fn assert_logs_have_no_gap(disk: &SimDisk, history: &[Zxid]) {
+    let mut logged = Vec::new();
+    for log in list_logs(disk, &path("")).unwrap() {
+        let mut reader = FileReader::open(disk, &log.path, usize::MAX).unwrap();
+        while let Some(record) = reader.next_record().unwrap() {
+            logged.push(record.zxid);
+        }
+    }
+    assert!(history.ends_with(&logged), "{logged:?}");
 }

@@ -57,13 +57,15 @@ fn await_repairs(server: &Server, count: usize) {
     });
 }
 
-/// The names of the files that have been moved aside.
+/// The names of the files that have been moved aside, in alphabetical order.
 fn kept(data_dir: &Path) -> Vec<String> {
     let entries = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
     let name = |entry: &fs::DirEntry| entry.file_name().into_string().unwrap();
     let dirs = entries(data_dir).filter(|dir| name(dir).starts_with("version-2.damaged-"));
     let files = dirs.flat_map(|dir| entries(&dir.path()));
-    files.map(|file| name(&file)).collect()
+    let mut names: Vec<String> = files.map(|file| name(&file)).collect();
+    names.sort();
+    names
 }
 
 #[test]
@@ -74,7 +76,7 @@ fn a_standalone_server_repairs_each_kind_of_file() {
     write(server.address, "a", 20);
     damage_newest(&data, "log");
     await_repairs(&server, 1);
-    assert_eq!(kept(&data), ["log.1"]);
+    assert_eq!(kept(&data), ["log.1", "snapshot.0"]);
     write(server.address, "b", 20);
     damage_newest(&data, "snapshot");
     await_repairs(&server, 2);
@@ -105,7 +107,10 @@ fn a_leader_and_a_follower_repair_their_logs_without_a_recovery() {
         let member = &mut ensemble[index];
         damage_newest(member.data_dir(), "log");
         await_repairs(member.server().unwrap(), 1);
-        assert_eq!(kept(member.data_dir()).len(), 1);
+        let kept = kept(member.data_dir());
+        assert_eq!(kept.iter().filter(|it| it.starts_with("log.")).count(), 1);
+        let snapshots = files_by_zxid(member.data_dir(), "snapshot").unwrap();
+        assert_eq!(snapshots.len(), 1);
     }
     write(address, "b", 5);
     for member in &mut ensemble.members {

@@ -12,7 +12,9 @@ use crate::health::MAX_FINDINGS;
 use crate::predecessors::Predecessors;
 use crate::recovery::MAX_CANDIDATES;
 use crate::sim_disk::{Crash, SimDisk};
-use crate::testing::faults::{Fault, content, crash_at_every_step, edit, overwrite, used_len};
+use crate::testing::faults::{
+    Fault, assert_logs_have_no_gap, content, crash_at_every_step, edit, overwrite, used_len,
+};
 use crate::testing::hooked_disk::hooked;
 use crate::testing::server::{
     MEMBER, NOW, ROOT, STANDALONE, Server, ZxidLoader, path, settings, whole_history, zxids,
@@ -86,6 +88,7 @@ fn assert_loses(left: Zxid, damage: impl Fn(&SimDisk)) {
         (&server.history, server.opened.epochs)
     );
     assert_recovers(&disk, server);
+    assert_logs_have_no_gap(&disk, &whole_history());
 
     let disk = disk_of(STANDALONE);
     damage(&disk);
@@ -107,6 +110,17 @@ fn a_missing_log_is_noticed_wherever_it_was() {
     assert_loses(Zxid::new(1, 8), |disk| remove(disk, "log.100000006"));
     assert_loses(Zxid::new(1, 10), |disk| remove(disk, "log.200000001"));
     assert_loses(Zxid::new(2, 5), |disk| remove(disk, "log.200000006"));
+}
+
+#[test]
+fn no_log_stays_before_a_gap_that_a_snapshot_covers() {
+    let disk = SimDisk::new();
+    let (server, _) = Server::with_history(&disk, MEMBER);
+    server.snapshot(Zxid::new(2, 7)).unwrap();
+    drop(server);
+    remove(&disk, "log.200000006");
+    assert_recovers(&disk, Server::on(&disk, MEMBER));
+    assert_logs_have_no_gap(&disk, &whole_history());
 }
 
 #[test]
