@@ -418,12 +418,11 @@ impl Election {
         for to in server.membership.observers() {
             self.send(to, PeerState::Looking, server, effects);
         }
-        // Apache's servers never withdraw a vote for a candidate that is gone, and ours won't adopt
-        // it. Only a new round makes them vote again.
-        let is_stale = |(from, ballot): (&ServerId, &Ballot)| {
-            !server.connectivity.sends_reports(*from) && !is_eligible(ballot.vote.leader, server)
-        };
-        if self.finish_at.is_none() && self.tally.round_votes.iter().any(is_stale) {
+        // This server won't adopt a vote for a candidate that is gone, and its sender may never
+        // withdraw it: Apache's servers don't, and ours only notice the silence of a candidate that they
+        // have heard from. Only a new round makes them vote again.
+        let is_stale = |vote: Vote| !is_eligible(vote.leader, server);
+        if self.finish_at.is_none() && self.tally.round_votes.values().any(|it| is_stale(it.vote)) {
             return self.start(server, effects);
         }
         None

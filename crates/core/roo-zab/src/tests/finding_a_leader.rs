@@ -5,10 +5,11 @@ use std::vec::Vec;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::Position;
 
 use super::harness::{config, ensemble, follower_info, notified, recovered, started};
 use crate::effect::LinkEffect;
-use crate::message::{LinkId, PeerState, Vote};
+use crate::message::{LinkId, PeerState, Report, Vote};
 use crate::{ConfiguredEnsemble, Effect, Event, Message, Notification, RecoveredState, Zab};
 
 /// A server that knows one ensemble and has another one in its configuration.
@@ -168,15 +169,30 @@ fn a_server_asks_the_observers_if_the_voters_know_no_leader() {
 }
 
 #[test]
-fn a_new_round_ends_a_vote_of_apaches_server_for_a_candidate_that_is_gone() {
-    for (is_gone, last_round) in [(true, 2), (false, 1)] {
+fn a_new_round_ends_a_vote_for_a_candidate_that_is_gone() {
+    let ours = Some(Report {
+        position: Position::of(Zxid::new(1, 3)),
+        reaches_receiver: true,
+        is_cut_off: false,
+        is_forced: false,
+    });
+    // Apache's servers send no reports.
+    for (report, is_gone, last_round) in [
+        (None, true, 2),
+        (ours, true, 2),
+        (None, false, 1),
+        (ours, false, 1),
+    ] {
         let known = ensemble(0, &[1, 2, 3, 4, 5], &[]);
         let (mut zab, mut effects) = started(config(ServerId(1)), recovered(known));
         if is_gone {
             let peer = ServerId(3);
             zab.handle(Time(1), Event::Unreachable { peer }, &mut effects);
         }
-        let vote = notified(2, PeerState::Looking, 1, 3, 9);
+        let mut vote = notified(2, PeerState::Looking, 1, 3, 9);
+        if let Event::Notified { notification, .. } = &mut vote {
+            notification.report = report;
+        }
         zab.handle(Time(2), vote, &mut effects);
         let sent = sent_in_a_long_election(&mut zab);
         assert_eq!(sent.last().unwrap().1.round, last_round);
