@@ -4,6 +4,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use roo_proto::recovery::Cause;
 use roo_zab::Zab;
 
 use crate::invariants::{Violation, is_quorum};
@@ -215,7 +216,14 @@ fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
             it.health.recovering.is_none() && (it.health.has_served || can_vote_as_new(it))
         })
     };
-    let has_faults = !broken.is_empty() || world.servers.iter().any(|it| it.health.is_damaged);
+    // A leader with a wrong tree puts wrong digests into the logs of servers whose trees are right.
+    let had_wrong_tree = world.servers.iter().any(|it| it.health.had_wrong_tree);
+    let is_damaged = |it: &Process| {
+        let has_wrong_digest =
+            it.health.recovering == Some(Cause::Mismatch) && !it.health.had_wrong_tree;
+        it.health.is_damaged || (had_wrong_tree && has_wrong_digest)
+    };
+    let has_faults = !broken.is_empty() || world.servers.iter().any(is_damaged);
     let known = || world.servers.iter().filter_map(Process::zab);
     let proposed = known()
         .map(Zab::last_seen_ensemble)
@@ -534,7 +542,7 @@ pub(crate) mod tests {
         }
         let damaged = &mut world.servers[0].health;
         damaged.is_damaged = true;
-        damaged.recovering = Some(roo_proto::recovery::Cause::Damage);
+        damaged.recovering = Some(Cause::Damage);
         let cases = [
             (1_000, true, false),
             (0, false, false),

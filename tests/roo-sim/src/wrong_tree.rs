@@ -10,7 +10,7 @@ use roo_state::state::State;
 
 use crate::invariants::is_quorum;
 use crate::process::Process;
-use crate::run::liveness_timeout_ms;
+use crate::run::{end_if_waiting_for_operator, liveness_timeout_ms};
 use crate::world::World;
 
 /// How often the leader is restarted while digests differ.
@@ -100,6 +100,7 @@ impl World {
             self.crash(leader);
             self.start(leader);
         }
+        end_if_waiting_for_operator(self, &[]);
         self.break_rule("digests", "a server keeps a wrong tree".to_owned());
     }
 }
