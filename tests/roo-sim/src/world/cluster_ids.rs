@@ -125,12 +125,19 @@ impl World {
                 self.replacement_cluster_ids.insert(id);
             }
         }
+        let health = &self.servers[server].health;
+        let lacks_leaders_id = self.cluster_ids.contains_key(&epoch)
+            && self.cluster_ids.range(epoch..).all(|(_, it)| *it != id);
+        // Without its `roo.meta`, a server takes the id from `roo.state`. An old copy of that file may
+        // have the id that the server chose before its first leader.
+        if lacks_leaders_id && health.needs_list && own.is_original && !own.is_settled {
+            self.replacement_cluster_ids.insert(id);
+        }
         let is_comparable = self.options.apache_links == 0
             && self.options.migrations == 0
             && !self.has_two_histories
-            && !self.servers[server].health.was_damaged
-            && self.cluster_ids.contains_key(&epoch);
-        if is_comparable && self.cluster_ids.range(epoch..).all(|(_, it)| *it != id) {
+            && !health.was_damaged;
+        if is_comparable && lacks_leaders_id {
             let what = format!(
                 "server {} has epoch {epoch} without its leader's cluster id",
                 server + 1
