@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use roo_proto::recovery::Cause;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::log::reader::FileReader;
 use roo_store::recovery::Loader;
@@ -15,7 +16,7 @@ use roo_store::sim_disk::SimDisk;
 
 use crate::damage::DiskHealth;
 use crate::fact::Entry;
-use crate::forced_recovery::recover;
+use crate::forced_recovery::{recover, start};
 use crate::invariants::fork;
 use crate::options::Options;
 use crate::process::Process;
@@ -40,26 +41,8 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
     judge(options.seed, || {
         let mut world = World::new(options);
         world.is_verbose = is_verbose;
-        world.calm();
-        let survivor = world.rng.index(3);
-        let is_settled = |world: &World| {
-            let cluster_id = world.servers[survivor].storage.host.cluster_id.as_ref();
-            serves(world) && cluster_id.is_some_and(|it| it.is_settled())
-        };
-        let mut old = write(&mut world, is_settled);
-        let copies = world.rng.chance(500).then(|| copy_disks(&mut world));
-        for _ in 0..world.rng.between(1, 3) {
-            if world.rng.chance(600) {
-                (0..3).for_each(|server| world.crash(server));
-                world.calm();
-            }
-            old = write(&mut world, serves);
-        }
-        old.retain(|entry| world.servers[survivor].durable.contains(entry));
-        reset_all_but(&mut world, survivor, copies.as_deref());
-        let new = write(&mut world, |_| true);
-        world.servers[survivor].back_at = 0;
-        world.start(survivor);
+        let (survivor, old, new) = write_two_histories(&mut world);
+        start(&mut world, survivor);
         let has_faults = world.rng.chance(700);
         if has_faults {
             world.is_stormy = true;
@@ -77,6 +60,29 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
         }
         world
     })
+}
+
+/// Returns the survivor, which is down, its history, and the one that the others serve.
+fn write_two_histories(world: &mut World) -> (usize, Vec<Entry>, Vec<Entry>) {
+    world.calm();
+    let survivor = world.rng.index(3);
+    let is_settled = |world: &World| {
+        let cluster_id = world.servers[survivor].storage.host.cluster_id.as_ref();
+        serves(world) && cluster_id.is_some_and(|it| it.is_settled())
+    };
+    let mut old = write(world, is_settled);
+    let copies = world.rng.chance(500).then(|| copy_disks(world));
+    for _ in 0..world.rng.between(1, 3) {
+        if world.rng.chance(600) {
+            (0..3).for_each(|server| world.crash(server));
+            world.calm();
+        }
+        old = write(world, serves);
+    }
+    old.retain(|entry| world.servers[survivor].durable.contains(entry));
+    reset_all_but(world, survivor, copies.as_deref());
+    let new = write(world, |_| true);
+    (survivor, old, new)
 }
 
 /// Runs until a leader has committed some more writes, `is_done` holds, and the servers have recorded
@@ -97,6 +103,23 @@ pub(crate) fn write(world: &mut World, is_done: impl Fn(&World) -> bool) -> Vec<
     }
     world.break_rule("liveness", "nothing is written without faults".to_owned());
     Vec::new()
+}
+
+/// Runs `roo recover` if a server waits for the history that the survivor has given up. Returns whether
+/// it did.
+///
+/// That server has learned from a late vote that it once had the first history, and can't know that the
+/// sender has abandoned it since.
+pub(crate) fn recover_from_late_witness(world: &mut World) -> bool {
+    let find = |cause| {
+        let mut servers = world.servers.iter();
+        servers.position(|it| world.has_two_histories && it.health.recovering == Some(cause))
+    };
+    let (Some(waiting), Some(_)) = (find(Cause::Rollback), find(Cause::Abandoned)) else {
+        return false;
+    };
+    world.counts.reach("late witness");
+    recover(world, waiting).is_some()
 }
 
 /// Takes a snapshot of every disk. Only commit marks may reveal that a quorum was reverted, and a power
@@ -192,4 +215,54 @@ pub(crate) fn lost_entries(disk: &SimDisk) -> Vec<Entry> {
         }
     }
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use roo_zab::Event;
+
+    use super::*;
+
+    /// Runs for up to a second, until `find` returns something.
+    fn await_some<T>(world: &mut World, find: impl Fn(&mut World) -> Option<T>) -> Option<T> {
+        (0..10_000).find_map(|_| {
+            world.run_until(world.now + 100);
+            find(world)
+        })
+    }
+
+    #[test]
+    fn after_a_late_witness_a_forced_recovery_keeps_the_served_history() {
+        let mut waits = 0;
+        for seed in 1..=20 {
+            let mut world = World::new(options(seed));
+            let (survivor, old, new) = write_two_histories(&mut world);
+            let (from, receiver) = (world.servers[survivor].id, (survivor + 1) % 3);
+            start(&mut world, survivor);
+            let first_vote = |it: &mut World| {
+                it.network
+                    .channel(survivor, receiver)
+                    .queue
+                    .front()
+                    .cloned()
+            };
+            let (_, notification) = await_some(&mut world, first_vote).unwrap();
+            let abandoned = |it: &mut World| {
+                (it.servers[survivor].health.recovering == Some(Cause::Abandoned)).then_some(())
+            };
+            if await_some(&mut world, abandoned).is_none() {
+                continue;
+            }
+            world.crash(receiver);
+            start(&mut world, receiver);
+            world.give(receiver, Event::Notified { from, notification });
+            world.options.duration_ms = world.now / 1000;
+            storm_and_calm(&mut world);
+            check(&mut world, &old, &new);
+            assert_eq!(world.violation, None, "seed {seed}");
+            assert!(world.servers[survivor].applied.starts_with(&new));
+            waits += world.counts.reached.get("late witness").unwrap_or(&0);
+        }
+        assert!(waits > 0);
+    }
 }

@@ -8,6 +8,7 @@ use roo_proto::recovery::Cause;
 use roo_zab::Zab;
 
 use crate::invariants::{Violation, is_quorum};
+use crate::lost_majority::recover_from_late_witness;
 use crate::options::{Groups, Options};
 use crate::process::Process;
 use crate::world::{Counts, World};
@@ -88,9 +89,8 @@ pub(crate) fn storm_and_calm(world: &mut World) {
     world.calm();
     world.await_right_trees();
     let bound_ms = liveness_timeout_ms(&world.options);
-    let began = world.now;
-    let end = began + bound_ms * 1000;
-    let mut asked = None;
+    let mut end = world.now + bound_ms * 1000;
+    let (mut asked, mut has_recovered) = (None, false);
     let before: Vec<u64> = world.clients.iter().map(|client| client.done).collect();
     while !world.has_ended() {
         let next = world.now + 20_000;
@@ -117,7 +117,9 @@ pub(crate) fn storm_and_calm(world: &mut World) {
         {
             return settle_sessions(world);
         }
-        if world.now > end {
+        if world.now > end && !has_recovered && recover_from_late_witness(world) {
+            (end, has_recovered) = (world.now + bound_ms * 1000, true);
+        } else if world.now > end {
             time_out(world, &[], bound_ms);
         }
     }
