@@ -156,7 +156,7 @@ pub struct Options {
     pub is_standalone: bool,
     /// Decides which limits are small; 0 if none is. See [`roo_proto::knob`].
     pub knobs: u64,
-    /// The limits that are never small; never drawn.
+    /// The limits that are never small.
     pub exempt_knobs: &'static [&'static str],
     /// The bug that is put back into every server.
     pub bug: Option<BugLocation>,
@@ -214,6 +214,11 @@ impl Options {
         options.draw_links(&mut rng);
         if rng.chance(400) {
             options.knobs = rng.next_u64();
+        }
+        // Apache's packets don't say whether a session is global, so a leader can only refuse the
+        // late requests of the sessions whose end it remembers.
+        if options.apache_links > 0 && options.local_sessions != LocalSessions::Off {
+            options.exempt_knobs = &["ended sessions"];
         }
         options.draw_deployment(&mut rng);
         options.clean_stops = rng.pick(&[0, 0, 700]);

@@ -215,6 +215,7 @@ fn decode_request(packet: &Packet) -> Result<ToLeader, TranslationError> {
     }
     Ok(ToLeader::Request(ForwardedRequest {
         session,
+        is_global: false,
         cxid,
         op,
         body: copy_data(Some(&body))?,

@@ -370,6 +370,7 @@ const NO_ZXID: Zxid = Zxid(-1);
 fn root_request(session: SessionId, cxid: i32, op: i32) -> ForwardedRequest {
     ForwardedRequest {
         session,
+        is_global: false,
         cxid,
         op,
         body: Bytes::from_static(b"\0\0\0\x01/\xff\xff\xff\xff"),
@@ -380,6 +381,7 @@ fn root_request(session: SessionId, cxid: i32, op: i32) -> ForwardedRequest {
 fn encode_request(request: ForwardedRequest, out: &mut Vec<u8>) {
     let ForwardedRequest {
         session,
+        is_global: _,
         cxid,
         op,
         body,

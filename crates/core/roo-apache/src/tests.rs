@@ -252,6 +252,7 @@ fn requests_keep_their_identities() {
     let request = |ids: &[Id]| {
         PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
             session: SessionId(7),
+            is_global: false,
             cxid: 3,
             op: op_code::DELETE,
             body: Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0"),
@@ -274,6 +275,7 @@ fn a_commit_waits_for_the_answer_to_an_earlier_sync() {
     let write = |cxid| {
         PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
             session,
+            is_global: false,
             cxid,
             op: op_code::DELETE,
             body: Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0"),

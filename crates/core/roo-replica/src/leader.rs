@@ -484,10 +484,11 @@ fn session_error(
     }
     let config = &server.config;
     match server.sessions.find(session) {
-        // An unknown session may be a local session of the learner. That's ruled out if it's a
-        // global one that ended recently, or if the request creates an ephemeral node, which would
-        // never be deleted without a global session.
+        // An unknown session may be a local session of the learner. That's ruled out if the learner
+        // says so, if it's a global one that ended recently, or if the request creates an ephemeral
+        // node, which would never be deleted without a global session.
         None if config.local_sessions != LocalSessions::Off
+            && !forwarded.is_global
             && !server.sessions.has_ended(session)
             && !creates_ephemeral(op, body, config.max_field_bytes) =>
         {

@@ -252,6 +252,7 @@ impl Learner {
         }
         let request = ForwardedRequest {
             session,
+            is_global: server.sessions.find(session).is_some_and(|it| !it.local),
             cxid: xid,
             op,
             body: ordered.body.clone(),
@@ -271,6 +272,7 @@ impl Learner {
     ) {
         let request = ForwardedRequest {
             session,
+            is_global: true,
             cxid: 0,
             op: op_code::CREATE_SESSION,
             body: Bytes::copy_from_slice(&timeout_ms.to_be_bytes()),
@@ -289,6 +291,7 @@ impl Learner {
     ) {
         let request = ForwardedRequest {
             session,
+            is_global: true,
             cxid: 0,
             op: op_code::CLOSE_SESSION,
             body: Bytes::new(),

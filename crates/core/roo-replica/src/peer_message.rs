@@ -102,6 +102,9 @@ pub enum ToLeader {
 pub struct ForwardedRequest {
     /// The client's session.
     pub session: SessionId,
+    /// Whether the session is known to be global. Apache's packets and version 0.5 can't say so,
+    /// and then the session may be a local one of the learner.
+    pub is_global: bool,
     /// The xid that the client gave the request.
     pub cxid: i32,
     /// The operation code. `op_code::CREATE_SESSION` creates a session; its body is the timeout

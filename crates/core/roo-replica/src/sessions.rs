@@ -61,7 +61,7 @@ pub struct TrackedSession {
 }
 
 /// How many ended sessions to remember. This must exceed the number of sessions that can end while
-/// a learner's request is in transit.
+/// a request is in transit from a learner that can't say whether its session is global.
 const MAX_ENDED_SESSIONS: Knob = Knob::new("ended sessions", 10_000, 2);
 
 /// The sessions that this server tracks, and their expiry times.
@@ -70,7 +70,8 @@ pub struct Sessions {
     tick_ms: u64,
     live: HashMap<SessionId, TrackedSession>,
     /// The global sessions that have ended recently. Without them, a leader would mistake a late
-    /// request of an ended session for one of a learner's local session, and execute it.
+    /// request of an ended session in Apache's packets for one of a learner's local session, and
+    /// execute it.
     ended: HashSet<SessionId>,
     /// The eviction order for `ended`, oldest first.
     ///

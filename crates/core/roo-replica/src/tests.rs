@@ -698,17 +698,22 @@ fn a_local_session_becomes_global_before_it_owns_a_node() {
     learner.handle(connecting(CONN, SessionId(0)));
     let session = learner.clients.connected[0];
     assert_eq!(learner.sent, []);
-    learner.request_in(session, 1, op_code::CREATE, create("/e", 1));
-    let ops: Vec<i32> = learner
+    learner.request_in(session, 1, op_code::DELETE, delete());
+    learner.request_in(session, 2, op_code::CREATE, create("/e", 1));
+    let forwarded: Vec<(i32, bool)> = learner
         .sent
         .iter()
         .map(|message| {
-            let PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest { op, .. })) = message
-            else {
+            let PeerMessage::ToLeader(ToLeader::Request(request)) = message else {
                 panic!("{message:?}");
             };
-            *op
+            (request.op, request.is_global)
         })
         .collect();
-    assert_eq!(ops, [op_code::CREATE_SESSION, op_code::CREATE]);
+    let expected = [
+        (op_code::DELETE, false),
+        (op_code::CREATE_SESSION, true),
+        (op_code::CREATE, true),
+    ];
+    assert_eq!(forwarded, expected);
 }

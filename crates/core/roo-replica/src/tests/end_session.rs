@@ -52,6 +52,7 @@ fn a_leader_ends_the_session_of_another_servers_client() {
     let (mut leader, session) = with_client(config());
     leader.hear_learner(ToLeader::Request(ForwardedRequest {
         session,
+        is_global: true,
         cxid: 0,
         op: op_code::CLOSE_SESSION,
         body: Bytes::new(),

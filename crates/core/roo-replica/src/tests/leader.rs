@@ -188,6 +188,7 @@ fn revalidate(session: SessionId) -> ToLeader {
 fn request(session: SessionId, cxid: i32, path: &str) -> ToLeader {
     ToLeader::Request(ForwardedRequest {
         session,
+        is_global: true,
         cxid,
         op: op_code::CREATE,
         body: create(path, 0).into(),
@@ -207,6 +208,7 @@ fn learners_may_forward_only_operations_of_clients() {
     for op in [op_code::DELETE_CONTAINER, op_code::ERROR, op_code::CHECK] {
         leader.hear_learner(ToLeader::Request(ForwardedRequest {
             session,
+            is_global: true,
             cxid: 2,
             op,
             body: body.clone().into(),

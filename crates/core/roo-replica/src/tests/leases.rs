@@ -8,6 +8,7 @@ impl Server {
     fn hear_request(&mut self, cxid: i32, op: i32, body: Vec<u8>) {
         self.hear_learner(ToLeader::Request(ForwardedRequest {
             session: SESSION,
+            is_global: true,
             cxid,
             op,
             body: body.into(),

@@ -50,26 +50,18 @@ fn an_error_after_a_write_is_answered_after_the_write() {
     assert_eq!(leader.clients.closed, [(CONN, CloseReason::SessionClosed)]);
 }
 
-#[test]
-fn an_ended_session_is_not_taken_for_a_local_one() {
-    let mut leader = Server::leading(locally());
-    let mut asks = |cxid: i32, op: i32, body: Vec<u8>| {
-        leader.hear_learner(ToLeader::Request(ForwardedRequest {
-            session: SESSION,
-            cxid,
-            op,
-            body: body.into(),
-            ids: [].into(),
-        }));
-        let zxid = leader.replica.zab().unwrap().status().last_proposed;
-        leader.receive(Message::Ack { zxid });
-        zxid
-    };
-    let timeout = 8000_i32.to_be_bytes().to_vec();
-    asks(0, op_code::CREATE_SESSION, timeout);
-    asks(0, op_code::CLOSE_SESSION, Vec::new());
-    // This request was in transit when the session ended.
-    let late = asks(3, op_code::DELETE, delete());
+/// Forwards a request of `SESSION` to the leader. Returns the error that is logged for it, if any.
+fn forward(leader: &mut Server, is_global: bool, op: i32, body: Vec<u8>) -> Option<ErrorCode> {
+    leader.hear_learner(ToLeader::Request(ForwardedRequest {
+        session: SESSION,
+        is_global,
+        cxid: 0,
+        op,
+        body: body.into(),
+        ids: [].into(),
+    }));
+    let zxid = leader.replica.zab().unwrap().status().last_proposed;
+    leader.receive(Message::Ack { zxid });
     let mut records = leader.sent.iter().filter_map(|message| {
         if let PeerMessage::Zab(Message::Proposal(batch)) = message {
             batch.proposals().last()
@@ -77,7 +69,29 @@ fn an_ended_session_is_not_taken_for_a_local_one() {
             None
         }
     });
-    let record = records.find(|proposal| proposal.zxid == late).unwrap();
+    let record = records.find(|proposal| proposal.zxid == zxid).unwrap();
     let (_, txn, _) = txn::decode_record(&record.txn).unwrap();
-    assert_eq!(txn, Txn::Error(ErrorCode::SESSION_EXPIRED));
+    let Txn::Error(code) = txn else { return None };
+    Some(code)
+}
+
+#[test]
+fn an_ended_session_is_not_taken_for_a_local_one() {
+    let mut leader = Server::leading(locally());
+    let timeout = 8000_i32.to_be_bytes().to_vec();
+    forward(&mut leader, false, op_code::CREATE_SESSION, timeout);
+    forward(&mut leader, false, op_code::CLOSE_SESSION, Vec::new());
+    // This request was in transit when the session ended.
+    let late = forward(&mut leader, false, op_code::CREATE, create("/a", 0));
+    assert_eq!(late, Some(ErrorCode::SESSION_EXPIRED));
+}
+
+/// The session may have ended before this leader's election, or before many others.
+#[test]
+fn an_unknown_session_only_writes_if_it_may_be_local() {
+    let mut leader = Server::leading(locally());
+    let global = forward(&mut leader, true, op_code::CREATE, create("/a", 0));
+    assert_eq!(global, Some(ErrorCode::SESSION_EXPIRED));
+    let local = forward(&mut leader, false, op_code::CREATE, create("/a", 0));
+    assert_eq!(local, None);
 }

@@ -201,6 +201,7 @@ fn requests(it: pb::Requests, messages: &mut Vec<PeerMessage>) -> Option<()> {
     while !r.remaining().is_empty() && bytes <= BATCH_BYTES {
         let message = PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
             session: SessionId(r.i64().ok()?),
+            is_global: it.are_global,
             cxid: r.i32().ok()?,
             op: r.i32().ok()?,
             body: it.requests.slice_ref(r.buffer().ok()??),

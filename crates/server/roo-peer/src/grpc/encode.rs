@@ -171,11 +171,13 @@ pub(super) fn packets(messages: Vec<PeerMessage>) -> pb::Frame {
     frame(FrameKind::Packets(pb::Packets { packets }))
 }
 
-/// Encodes a request together with those that follow it and have the same identities.
+/// Encodes a request together with those that follow it and have the same identities and the same
+/// kind of session.
 fn requests(first: &ForwardedRequest, rest: &mut Messages) -> Kind {
     let others = rest.as_slice().iter().map_while(|message| match message {
         PeerMessage::ToLeader(ToLeader::Request(it))
-            if Arc::ptr_eq(&it.ids, &first.ids) || it.ids == first.ids =>
+            if it.is_global == first.is_global
+                && (Arc::ptr_eq(&it.ids, &first.ids) || it.ids == first.ids) =>
         {
             Some(it)
         }
@@ -202,6 +204,7 @@ fn requests(first: &ForwardedRequest, rest: &mut Messages) -> Kind {
     Kind::Requests(pb::Requests {
         requests: out.into(),
         ids: ids.collect(),
+        are_global: first.is_global,
     })
 }
 

@@ -600,6 +600,9 @@ pub struct Requests {
     /// The identities.
     #[prost(message, repeated, tag = "2")]
     pub ids: ::prost::alloc::vec::Vec<Identity>,
+    /// Whether all their sessions are global. If not, they may be local sessions of the learner.
+    #[prost(bool, tag = "3")]
+    pub are_global: bool,
 }
 /// An authenticated identity of a client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

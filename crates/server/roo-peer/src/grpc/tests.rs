@@ -148,11 +148,12 @@ fn any_ensemble() -> impl Strategy<Value = Ensemble> {
 }
 
 #[test]
-fn requests_in_a_row_share_a_packet_only_if_their_identities_are_equal() {
+fn requests_in_a_row_share_a_packet_only_if_their_identities_and_kinds_of_session_are_equal() {
     let request = |(cxid, user)| {
         PeerMessage::ToLeader(ToLeader::Request(
             roo_replica::peer_message::ForwardedRequest {
                 session: SessionId(7),
+                is_global: cxid > 0,
                 cxid,
                 op: 5,
                 body: vec![1; 3].into(),
@@ -163,7 +164,7 @@ fn requests_in_a_row_share_a_packet_only_if_their_identities_are_equal() {
     let mut sent = Vec::from_iter((0..).zip(["a", "a", "a", "b", "b"]).map(request));
     sent.insert(4, PeerMessage::ToLearner(ToLearner::SyncDone));
     assert!(
-        matches!(encode::packets(sent.clone()).kind, Some(Kind::Packets(it)) if it.packets.len() == 4)
+        matches!(encode::packets(sent.clone()).kind, Some(Kind::Packets(it)) if it.packets.len() == 5)
     );
     assert_eq!(round_trip(sent.clone()), Ok(sent));
     assert!(round_trip(vec![request((1, "a")); 5000]).is_err());

@@ -253,6 +253,7 @@ fn every_other_kind() -> Vec<PeerMessage> {
     let to_leader = [
         ToLeader::Request(ForwardedRequest {
             session,
+            is_global: false,
             cxid: -4,
             op: -11,
             body: vec![5].into(),
