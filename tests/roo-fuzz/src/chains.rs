@@ -92,7 +92,7 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
 /// Certificates, the leaf first. Each is the number of a key, then a chunk with the fields that this
 /// key signs. After any other number, the chunk is a whole certificate.
 ///
-/// A chain is only accepted if [`has_path`] finds a path from it to a trusted CA.
+/// A chain is only accepted if `has_path` finds a path from it to a trusted CA.
 pub fn certificate_chain(bytes: &[u8]) {
     is_accepted(bytes);
 }

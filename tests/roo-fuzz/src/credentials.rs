@@ -151,7 +151,7 @@ pub(crate) fn joined(mut bytes: &[u8]) -> usize {
 }
 
 /// Copies of the registry, which a server merges into its own. Each is a byte that selects one of
-/// the [`World`]'s copies, then a chunk with a JSON merge patch (RFC 7396) for it. In the patch,
+/// the `World`'s copies, then a chunk with a JSON merge patch (RFC 7396) for it. In the patch,
 /// `$1` to `$9` stand for key ids. A fuzzer could produce neither these nor signatures.
 ///
 /// No copy gives access that no trusted host has signed, and none undoes a revocation.
