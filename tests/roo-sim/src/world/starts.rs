@@ -1,6 +1,7 @@
 //! How the servers of a world start and crash, and what they must find on their disks.
 
 use std::io;
+use std::sync::Arc;
 
 use roo_proto::recovery::Cause;
 use roo_store::file_name::list_logs;
@@ -11,7 +12,7 @@ use roo_zab::message::PeerState;
 use crate::damage::stored_state;
 use crate::fact::{Entry, Fact};
 use crate::faults::{DISK_ERRORS, Fault};
-use crate::invariants::fork;
+use crate::invariants::{fork, is_quorum};
 use crate::process::Process;
 use crate::storage::StartupState;
 
@@ -127,8 +128,8 @@ impl World {
         }
     }
 
-    /// Opens a server's files. Only a disk that fails to write, or lost logs that no quorum can replace
-    /// yet, may prevent that.
+    /// Opens a server's files. Only a disk that fails to write, lost logs that no quorum can replace
+    /// yet, or a lost `roo.meta` may prevent that.
     fn open_files(&mut self, server: usize) -> Option<StartupState> {
         self.may_interrupt(server);
         let is_quorum_serving = self.leader().is_some();
@@ -167,6 +168,16 @@ impl World {
             // Without `roo.meta` and snapshots, `dataDir` looks as if it weren't mounted.
             Err(_) if self.options.has_log_dir && health.needs_list && !storage.has_snapshot() => {
                 self.empty_directories(server, true);
+                self.restart_later(server);
+            }
+            // The dynamic configuration is from when this server was the only voter. The operator
+            // follows the error's advice, and replaces it with the active ensemble.
+            Err(_)
+                if health.needs_list
+                    && storage.host.configured.version > 0
+                    && is_quorum(&storage.host.configured, |it| it == *id) =>
+            {
+                Arc::make_mut(&mut storage.host.configured).version = 0;
                 self.restart_later(server);
             }
             Err(error) => {
