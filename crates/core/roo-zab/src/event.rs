@@ -120,9 +120,9 @@ pub enum Event {
     /// A comparison of digests has shown that this server's tree differs from a quorum's, so its
     /// data must be replaced.
     Diverged,
-    /// A peer's history began independently of this server's, so equal zxids name different
-    /// records. It's reported before each link to that peer opens.
-    UnrelatedHistory { peer: ServerId },
+    /// The history of the process that a link has reached began independently of this server's, so
+    /// equal zxids name different records. It's reported before the link opens.
+    UnrelatedHistory { link: LinkId },
     /// [`crate::Effect::InstallSnapshot`] is done and durable: the snapshot has replaced log and
     /// state.
     SnapshotInstalled {

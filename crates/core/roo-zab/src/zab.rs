@@ -263,7 +263,7 @@ impl Zab {
                 return self.on_epoch_durable(which, epoch, effects);
             }
             Event::Truncated { last } => return self.on_truncated(last, effects),
-            Event::UnrelatedHistory { peer } => self.on_unrelated_history(peer),
+            Event::UnrelatedHistory { link } => self.on_unrelated_history(link),
             Event::Diverged => {
                 let position = self.server.log.position();
                 return self.begin_recovery(Cause::Divergence, position, effects);
@@ -379,11 +379,10 @@ impl Zab {
     }
 
     /// Makes a learner ask for a snapshot if its leader's history began independently of its own.
-    /// Equal zxids then name different records, so a DIFF would mix the two histories. A handshake
-    /// after the link has opened belongs to another connection, and perhaps to another process.
-    fn on_unrelated_history(&mut self, peer: ServerId) {
+    /// Equal zxids then name different records, so a DIFF would mix the two histories.
+    fn on_unrelated_history(&mut self, link: LinkId) {
         if let RoleState::Learning(learner) = &mut self.role_state
-            && learner.leader == peer
+            && learner.link == link
             && learner.stage == LearnerStage::Dialling
         {
             learner.has_unrelated_history = self.server.log.last() > Zxid::ZERO;

@@ -206,8 +206,8 @@ impl ClusterIdTracker {
         }
     }
 
-    /// Records a peer's cluster id. Returns an event for Zab if the peer's history began independently
-    /// of this server's. `link` is set for a link's data connection.
+    /// Records a peer's cluster id. `link` is set for a link's data connection. Only then is an event
+    /// for Zab returned, if the peer's history began independently of this server's.
     ///
     /// # Errors
     /// If a majority of the voters has a different settled id than this server.
@@ -230,9 +230,9 @@ impl ClusterIdTracker {
                      {:016x})",
                     ids.own.id
                 ))),
-            _ => Ok(ids
-                .is_unrelated(peer)
-                .then_some(roo_zab::Event::UnrelatedHistory { peer })),
+            _ => Ok(link
+                .filter(|_| ids.is_unrelated(peer))
+                .map(|link| roo_zab::Event::UnrelatedHistory { link })),
         }
     }
 

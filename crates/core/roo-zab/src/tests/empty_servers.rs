@@ -426,7 +426,8 @@ fn a_learner_counts_an_ensemble_that_only_the_snapshot_has_revealed() {
 
 #[test]
 fn only_the_current_links_handshake_makes_a_history_unrelated() {
-    for (position, is_unrelated) in [(1, false), (2, true), (3, false)] {
+    let cases = [(1, 2, false), (2, 2, false), (2, 4, true), (3, 4, false)];
+    for (position, reported, is_unrelated) in cases {
         let (mut zab, _) = started(config(ServerId(1)), recovered(ensemble(0, &[1, 2, 3], &[])));
         handle(
             &mut zab,
@@ -449,7 +450,8 @@ fn only_the_current_links_handshake_makes_a_history_unrelated() {
             Event::Received { link, message },
             Event::EpochDurable { which, epoch },
         ]);
-        events.insert(position, Event::UnrelatedHistory { peer: ServerId(3) });
+        let link = LinkId(reported);
+        events.insert(position, Event::UnrelatedHistory { link });
         let (mut now, mut effects) = (Time(1), Vec::new());
         for event in events {
             if matches!(event, Event::DeadlineReached) {
@@ -464,6 +466,10 @@ fn only_the_current_links_handshake_makes_a_history_unrelated() {
         else {
             panic!("{effects:?}");
         };
-        assert_eq!(*last_zxid == Zxid::ZERO, is_unrelated, "{position}");
+        assert_eq!(
+            *last_zxid == Zxid::ZERO,
+            is_unrelated,
+            "{position} {link:?}"
+        );
     }
 }

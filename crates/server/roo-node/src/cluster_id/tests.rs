@@ -261,6 +261,26 @@ fn a_learner_adopts_the_id_of_the_process_that_its_link_has_reached() {
     assert_eq!(tracker.id(), 7);
 }
 
+/// An emptied server has its own id until it follows a leader, and may then become the leader itself.
+/// A learner that acted on the old id would hide its records from that leader.
+#[test]
+fn only_a_links_handshake_reports_an_unrelated_history() {
+    let (disk, mut meta) = found();
+    meta.cluster.id.is_settled = true;
+    let emptied = ClusterId {
+        id: meta.cluster.id.id + 1,
+        is_settled: false,
+        is_original: true,
+        original_backup: None,
+    };
+    let file = MetaFile::new(&disk, Path::new("/d"), meta);
+    let tracker = ClusterIdTracker::new(Arc::new(file), "/d".into());
+    for link in [None, Some(LinkId(2))] {
+        let event = tracker.on_handshake(ServerId(2), link, Some(emptied), &ensemble(3));
+        assert_eq!(event.unwrap().is_some(), link.is_some());
+    }
+}
+
 /// A server that Apache ZooKeeper has synchronised gets a new id at its first start, and may win an
 /// election at once. If its followers adopted that id, they could settle on it, and refuse the others.
 #[test]
