@@ -325,13 +325,12 @@ fn report(verdict: &Verdict, failed: &AtomicU64, mode: &str) {
     if let Some(violation) = &verdict.violation {
         failed.fetch_add(1, Ordering::Relaxed);
         println!(
-            "seed {}: {}: {}\n  again: cargo xtask sim{mode} --seed {}\n  small limits: {:?}\n  {:?}",
-            verdict.seed,
-            violation.invariant,
-            violation.what,
-            verdict.seed,
-            verdict.small_knobs,
-            Options::draw(verdict.seed)
+            "seed {}: {}: {}\n  again: cargo xtask sim{mode} --seed {}\n  small limits: {:?}",
+            verdict.seed, violation.invariant, violation.what, verdict.seed, verdict.small_knobs,
         );
+        // The other modes change the options that they draw.
+        if mode.is_empty() {
+            println!("  {:?}", Options::draw(verdict.seed));
+        }
     }
 }
