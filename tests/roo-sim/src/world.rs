@@ -20,6 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, SessionId, Time};
+use roo_proto::recovery::ClusterId;
 use roo_replica::event::{ConnId, Event as ReplicaEvent};
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;
@@ -247,7 +248,7 @@ pub struct World {
     /// The full servers that have led, with the epoch.
     led: BTreeSet<(usize, u32)>,
     /// The cluster id of each epoch's leader.
-    cluster_ids: BTreeMap<u32, u64>,
+    cluster_ids: BTreeMap<u32, ClusterId>,
     /// Whether emptied servers have begun a second history; see [`crate::lost_majority`]. The checkers
     /// that assume a single history are off then.
     pub has_two_histories: bool,

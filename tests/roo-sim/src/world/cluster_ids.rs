@@ -45,7 +45,7 @@ impl World {
     pub(super) fn is_misled_by_replacement_id(&self, server: usize) -> bool {
         self.cluster_id_of(server).is_some_and(|own| {
             let mut leaders = self.cluster_ids.values();
-            leaders.any(|it| self.differ_by_replacement(own.id, *it))
+            leaders.any(|it| self.differ_by_replacement(own.id, it.id))
         })
     }
 
@@ -89,7 +89,7 @@ impl World {
                 } = *effect
                     && zab.has_won_last_election()
                 {
-                    self.cluster_ids.insert(epoch, tracker.id());
+                    self.cluster_ids.insert(epoch, tracker.own());
                 }
             }
             _ => {}
@@ -126,8 +126,10 @@ impl World {
             }
         }
         let health = &self.servers[server].health;
-        let lacks_leaders_id = self.cluster_ids.contains_key(&epoch)
-            && self.cluster_ids.range(epoch..).all(|(_, it)| *it != id);
+        // A server keeps a settled id under a leader that has lost its own (ADR 0025).
+        let must_adopt = |it: &ClusterId| !own.is_settled || it.is_settled || it.is_original;
+        let lacks_leaders_id = self.cluster_ids.get(&epoch).is_some_and(must_adopt)
+            && self.cluster_ids.range(epoch..).all(|(_, it)| it.id != id);
         // Without its `roo.meta`, a server takes the id from `roo.state`. An old copy of that file may
         // have the id that the server chose before its first leader.
         if lacks_leaders_id && health.needs_list && own.is_original && !own.is_settled {
