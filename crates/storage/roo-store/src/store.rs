@@ -417,8 +417,12 @@ impl Store {
         let proposed = self.meta.get().cluster.ensembles.proposed;
         let is_doubtful = snapshot_may_lose_records(zxid, self.last, proposed.map(|it| it.version));
         // Discard the old history first if it must not survive a crash: a start would replay its
-        // later records on top of the snapshot, or load a tree that is known to be wrong.
-        if is_doubtful || recovering.is_some_and(|it| it.cause.needs_snapshot()) {
+        // later records on top of the snapshot, or fall back on wrong data if the snapshot is
+        // damaged. Only the old lineage tells a standalone server's records from the leader's.
+        let leaders = self.staged_lineage.as_ref();
+        let is_wrong = recovering.is_some_and(|it| it.cause.needs_snapshot())
+            || self.state.lineage.has_own_records(leaders);
+        if is_doubtful || is_wrong {
             self.discard_history(replaced)?;
         }
         // Forget later epochs that were abandoned. If the predecessor of one is below `zxid`, a

@@ -273,6 +273,22 @@ fn a_wrong_tree_is_never_trusted_again() {
     });
 }
 
+/// A start that finds the leader's snapshot damaged falls back on the older files.
+#[test]
+fn records_of_a_standalone_server_never_stay_behind_the_leaders_snapshot() {
+    let disk = member_disk();
+    let mut standalone = Server::on(&disk, STANDALONE);
+    standalone.write(&zxids(2, 11..=12)).unwrap();
+    let leaders = [whole_history(), zxids(2, 11..=20)].concat();
+    let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER)?.install(&leaders);
+    crash_at_every_step(&disk.after_kill(), work, |disk, (), is_done| {
+        let server = Server::on(disk, MEMBER);
+        if is_done || server.history == leaders {
+            assert_eq!(list_logs(disk, &server.dir.logs).unwrap().len(), 0);
+        }
+    });
+}
+
 #[test]
 fn the_log_continues_after_an_installed_snapshot() {
     for last in [Zxid::new(1, 9), Zxid::new(2, 10)] {
