@@ -9,6 +9,7 @@ use roo_proto::ensemble::reconfig::{self, ReconfigContext};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_proto::op_code;
+use roo_proto::reply::XID_NOTIFICATION;
 use roo_proto::request::{self, BadRequest, Reconfig, Request};
 use roo_proto::txn::{self, Txn, TxnHeader};
 use roo_state::expiry::{self, ExpiryRules};
@@ -122,7 +123,7 @@ impl Proposer {
         state: &State,
         server: &mut Server,
     ) -> bool {
-        let Some(header) = self.next_header(session, 0, server) else {
+        let Some(mut header) = self.next_header(session, 0, server) else {
             return false;
         };
         // Other servers can't take over local sessions.
@@ -134,6 +135,9 @@ impl Proposer {
                 .attach(server.now, session, timeout_ms, owner);
             self.prepare_session(timeout_ms, state)
         } else {
+            // A learner may have this session as a local one. It must not take the refusal for the
+            // answer to its own request, so use an xid that no request has.
+            header.cxid = XID_NOTIFICATION;
             refusal(ErrorCode::SESSION_EXPIRED)
         };
         self.propose(header, prepared, origin, server);

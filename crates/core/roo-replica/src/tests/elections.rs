@@ -87,6 +87,41 @@ fn writes_of_a_session_that_has_moved_are_not_sent_again() {
     assert_eq!(learner.clients.closed[0], (CONN, CloseReason::SessionMoved));
 }
 
+/// Without a global session, the ephemeral node would never be deleted.
+#[test]
+fn a_refusal_to_move_a_local_session_is_not_taken_for_its_upgrade() {
+    let upgrading = || Config {
+        local_sessions: LocalSessions::Upgrading,
+        ..config()
+    };
+    let mut learner = Server::started(upgrading(), ServerId(1), None);
+    learner.rejoins(1, PeerKind::RooKeeper, &[]);
+    learner.handle(connecting(CONN, SessionId(0)));
+    let session = learner.clients.connected[0];
+    learner.request_in(session, 1, op_code::CREATE, create("/e", 1));
+
+    // The client's earlier attempt to resume the session elsewhere reaches the leader first.
+    let mut leader = Server::leading(upgrading());
+    let timeout_ms = 8000;
+    leader.hear_learner(ToLeader::Revalidate {
+        session,
+        timeout_ms,
+    });
+    let refusal = leader.sent.iter().find_map(|message| {
+        let PeerMessage::Zab(proposal @ Message::Proposal(_)) = message else {
+            return None;
+        };
+        Some(proposal.clone())
+    });
+    learner.receive(refusal.unwrap());
+    let zxid = Zxid::new(1, 1);
+    learner.receive(Message::Commit { zxid });
+
+    learner.loses_link();
+    learner.rejoins(2, PeerKind::RooKeeper, &[]);
+    assert_eq!(learner.forwarded(), [0, 1]);
+}
+
 #[test]
 fn an_apache_leader_or_a_snapshot_closes_all_connections() {
     let mut learner = interrupted(&[5]);
