@@ -78,11 +78,14 @@ impl StoredState {
     /// ensemble's. It must then not be served without the other members.
     pub(crate) fn has_incomplete_history(&self, last: Zxid) -> bool {
         let has_had_leader = self.member.is_some_and(|(_, epochs)| epochs.accepted > 0);
-        match self.health.recovering.map(|it| it.cause) {
-            None => false,
-            Some(Cause::Empty) => has_had_leader && last > Zxid::ZERO,
-            Some(cause) => cause.is_fault() || cause == Cause::OldSnapshot,
-        }
+        // The epoch is reset before the files move aside. The cause then stays if it's more serious
+        // than `OldSnapshot`.
+        let is_reset = self.member.is_some_and(|(_, epochs)| epochs.current == 0);
+        self.health.recovering.is_some_and(|it| match it.cause {
+            Cause::Empty => has_had_leader && last > Zxid::ZERO,
+            Cause::Outdated | Cause::Copy => is_reset && it.highest_known_position.epoch > 0,
+            cause => cause.is_fault() || cause == Cause::OldSnapshot,
+        })
     }
 
     /// Reads the file in a `version-2`; `None` without it.

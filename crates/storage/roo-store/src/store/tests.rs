@@ -282,6 +282,11 @@ fn records_of_a_standalone_server_never_stay_behind_the_leaders_snapshot() {
     let leaders = [whole_history(), zxids(2, 11..=20)].concat();
     let work = |disk: &_, (): &mut ()| Server::start(disk, MEMBER)?.install(&leaders);
     crash_at_every_step(&disk.after_kill(), work, |disk, (), is_done| {
+        // The operator may also go back to a standalone server.
+        let copy: Arc<dyn Disk> = Arc::new(disk.after_kill());
+        if let Ok(alone) = Server::start(&copy, STANDALONE) {
+            assert!(alone.history == standalone.history || alone.history == leaders);
+        }
         let server = Server::on(disk, MEMBER);
         if is_done || server.history == leaders {
             assert_eq!(list_logs(disk, &server.dir.logs).unwrap().len(), 0);
