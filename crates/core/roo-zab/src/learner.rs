@@ -135,6 +135,8 @@ pub(crate) struct Learner {
     /// Whether this server's history began independently of the leader's, so that equal zxids name
     /// different records, according to the handshake of this link.
     pub(crate) has_unrelated_history: bool,
+    /// The same, but also set if this server's history has no records.
+    pub(crate) has_unrelated_id: bool,
     /// The last zxid that this server's acknowledgements cover. From the ACK of NEWLEADER on, it's
     /// never beyond the durable end of the log.
     acked: Zxid,
@@ -180,6 +182,7 @@ impl Learner {
             leader_lineage: None,
             leader_proposed: None,
             has_unrelated_history: false,
+            has_unrelated_id: false,
             acked: Zxid::ZERO,
             ensemble: None,
         };

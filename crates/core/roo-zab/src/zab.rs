@@ -385,6 +385,7 @@ impl Zab {
             && learner.link == link
             && learner.stage == LearnerStage::Dialling
         {
+            learner.has_unrelated_id = true;
             learner.has_unrelated_history = self.server.log.last() > Zxid::ZERO;
         }
     }

@@ -4,9 +4,8 @@
 //!
 //! Every data directory starts with its own id. A server adopts its leader's history, then its id,
 //! and then its epoch. So every later leader has the id of the last leader that a quorum followed.
-//! Once all voters are known to follow this rule, and a record is committed, the id is *settled*,
-//! which means final. Servers refuse each other if both ids are settled and differ. ADR 0025 has the
-//! reasons.
+//! Once all voters are known to follow this rule, the id is *settled*, which means final. Servers
+//! refuse each other if both ids are settled and differ. ADR 0025 has the reasons.
 //!
 //! If empty servers elect a leader while the servers with data are down, they begin a new history.
 //! Its id is *original*: it was chosen while there was no data, so it identifies that history even
@@ -318,10 +317,7 @@ impl ClusterIdTracker {
     #[must_use]
     pub fn try_mark_settled(&self, zab: &Zab) -> bool {
         let mut ids = self.ids.lock();
-        let own = settled_id(ids.own, &ids.others, zab.me(), zab.recorded_ensemble());
-        // A winner that is behind keeps its id when it fetches a history. Learners only refuse to
-        // give it an unrelated one if that has records, so until then the id may still change.
-        let Some(own) = own.filter(|_| zab.has_commits()) else {
+        let Some(own) = settled_id(ids.own, &ids.others, zab.me(), zab.recorded_ensemble()) else {
             return false;
         };
         self.set_own_id(&mut ids, own);

@@ -148,31 +148,3 @@ impl World {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::options::Options;
-    use crate::run::serves;
-
-    /// Without records, a winner that is behind can take over the history, and give it another id.
-    #[test]
-    fn an_id_is_only_settled_once_a_record_is_committed() {
-        for proposals in [0, 10_000] {
-            let mut world = World::new(Options {
-                voters: 3,
-                observers: 0,
-                clients: 0,
-                proposals,
-                ..Options::draw(1).plain()
-            });
-            world.calm();
-            world.run_until(10_000_000);
-            assert!(serves(&world));
-            for process in &world.servers {
-                assert_eq!(process.log.is_empty(), proposals == 0);
-                assert_eq!(has_saved_settled_id(process), proposals > 0);
-            }
-        }
-    }
-}

@@ -24,7 +24,7 @@ impl Learner {
         self.retry_at = None;
         // The leader may have been emptied or synchronised since the last link.
         (self.leader_lineage, self.has_unrelated_history) = (None, false);
-        self.leader_commit_mark = Zxid::ZERO;
+        (self.leader_commit_mark, self.has_unrelated_id) = (Zxid::ZERO, false);
         self.last_activity_at = server.now;
         effects.push(Effect::Link(LinkEffect::Open {
             link: self.link,
@@ -187,7 +187,9 @@ impl Learner {
         let (link, window) = (self.link, &server.log.window);
         // A zxid with counter 0 stands for the whole history before its epoch.
         let is_prefix = |common| common == after || (after.counter() == 0 && after > Zxid::ZERO);
-        if self.has_branched_before(after, server)
+        // The candidate keeps its own cluster id, although others may have settled on this server's.
+        if self.has_unrelated_id
+            || self.has_branched_before(after, server)
             || !window.at_or_before(after).is_some_and(is_prefix)
         {
             return self.leave(CloseReason::LearnerAhead, effects);

@@ -473,3 +473,44 @@ fn only_the_current_links_handshake_makes_a_history_unrelated() {
         );
     }
 }
+
+/// The candidate would continue the history under another cluster id, and two ids could be settled.
+#[test]
+fn a_candidate_cannot_fetch_an_unrelated_history_even_if_it_is_empty() {
+    for is_unrelated in [false, true] {
+        let recovered = RecoveredState {
+            applied: Zxid::ZERO,
+            ..recovered(ensemble(0, &[1, 2, 3], &[]))
+        };
+        let (mut zab, _) = started(config(ServerId(1)), recovered);
+        let (link, which, epoch) = (LinkId(2), EpochKind::Accepted, 3);
+        let received = |message| Event::Received { link, message };
+        let mut events = Vec::from([
+            notified(3, PeerState::Leading, 1, 3, 0),
+            notified(2, PeerState::Following, 1, 3, 0),
+        ]);
+        events.extend(is_unrelated.then_some(Event::UnrelatedHistory { link }));
+        events.extend([
+            Event::LinkOpened { link },
+            received(Message::LeaderInfo {
+                epoch,
+                active: None,
+                proposed: None,
+                kind: PeerKind::RooKeeper,
+            }),
+            Event::EpochDurable { which, epoch },
+            received(Message::Fetch { after: Zxid::ZERO }),
+        ]);
+        let is_refusal = |effect: &Effect| {
+            matches!(
+                effect,
+                Effect::Link(LinkEffect::Close {
+                    why: CloseReason::LearnerAhead,
+                    ..
+                })
+            )
+        };
+        let effects = handle(&mut zab, events);
+        assert_eq!(effects.iter().any(is_refusal), is_unrelated, "{effects:?}");
+    }
+}

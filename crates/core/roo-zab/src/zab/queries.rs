@@ -18,13 +18,6 @@ impl Zab {
         self.server.vote.leader == self.server.me()
     }
 
-    /// Whether this server knows of any committed record.
-    #[must_use]
-    pub fn has_commits(&self) -> bool {
-        let log = &self.server.log;
-        log.lineage.last_record(log.committed) > Zxid::ZERO
-    }
-
     /// The zxid that the next [`crate::Event::Propose`] must have. `None` unless this server leads
     /// an established epoch that has zxids left.
     #[must_use]
