@@ -135,7 +135,8 @@ pub(crate) struct Learner {
     /// Whether this server's history began independently of the leader's, so that equal zxids name
     /// different records, according to the handshake of this link.
     pub(crate) has_unrelated_history: bool,
-    /// The same, but also set if this server's history has no records.
+    /// Whether the cluster id in this link's handshake belongs to another history than this server's.
+    /// Unlike `has_unrelated_history`, it's also set if this server has no records.
     pub(crate) has_unrelated_id: bool,
     /// The last zxid that this server's acknowledgements cover. From the ACK of NEWLEADER on, it's
     /// never beyond the durable end of the log.
