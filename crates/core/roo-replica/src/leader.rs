@@ -31,6 +31,7 @@ use crate::proposer::{Proposer, refusal};
 use crate::requests::{REQUEST_BYTES, UnansweredRequests, request_size};
 use crate::rounds::Requester;
 use crate::server::{InFlight, Origin, Server};
+use crate::session_keys::creator;
 use crate::sessions::{Owner, TrackedSession};
 
 /// The maximum number of queued lease renewals. Further ones are dropped, which is harmless because
@@ -483,13 +484,21 @@ fn session_error(
         return None;
     }
     let config = &server.config;
+    // Java: `LeaderSessionTracker.checkSession`. The learner needn't be the creator of a local
+    // session, since an Apache follower also forwards the requests of its observers. A learner with
+    // an id above 255 can create sessions that look like the leader's.
+    let was_created_here = || {
+        let zab = server.zab.as_deref();
+        zab.is_some_and(|zab| zab.me() == creator(session) && zab.me().0 != peer.0 & 0xff)
+    };
     match server.sessions.find(session) {
         // An unknown session may be a local session of the learner. That's ruled out if the learner
-        // says so, if it's a global one that ended recently, or if the request creates an ephemeral
-        // node, which would never be deleted without a global session.
+        // says so, if it's a global one that ended recently, if this server created it, or if the
+        // request creates an ephemeral node, which would never be deleted without a global session.
         None if config.local_sessions != LocalSessions::Off
             && !forwarded.is_global
             && !server.sessions.has_ended(session)
+            && !was_created_here()
             && !creates_ephemeral(op, body, config.max_field_bytes) =>
         {
             None

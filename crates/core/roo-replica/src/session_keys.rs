@@ -19,9 +19,10 @@ use core::fmt;
 use ctutils::CtEq;
 use hmac::{Hmac, KeyInit, Mac};
 use roo_proto::connect::{PASSWORD_SIZE, session_password};
-use roo_proto::ids::SessionId;
+use roo_proto::ids::{ServerId, SessionId};
 use sha2::Sha256;
 
+const SERVER_SHIFT: u32 = 56;
 const KIND_SHIFT: u32 = 54;
 const KIND_MASK: u64 = 3 << KIND_SHIFT;
 /// The kind of session whose password is computed from its id alone.
@@ -53,7 +54,7 @@ impl SessionKeys {
     #[must_use]
     pub const fn new(server: i64, seed: [u8; 32]) -> Self {
         Self {
-            server: server.cast_unsigned() << 56,
+            server: server.cast_unsigned() << SERVER_SHIFT,
             seed,
             issued: 0,
             secrets: Vec::new(),
@@ -145,6 +146,12 @@ impl fmt::Debug for SessionKeys {
             .field("secrets", &self.secrets.len())
             .finish_non_exhaustive()
     }
+}
+
+/// The part of a session's id that names its creator: the lowest byte of that server's id, with its
+/// sign extended. Java: `LeaderSessionTracker.getServerIdFromSessionId`.
+pub(crate) const fn creator(session: SessionId) -> ServerId {
+    ServerId(session.0 >> SERVER_SHIFT)
 }
 
 fn hash(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {

@@ -52,8 +52,18 @@ fn an_error_after_a_write_is_answered_after_the_write() {
 
 /// Forwards a request of `SESSION` to the leader. Returns the error that is logged for it, if any.
 fn forward(leader: &mut Server, is_global: bool, op: i32, body: Vec<u8>) -> Option<ErrorCode> {
+    forward_in(leader, SESSION, is_global, op, body)
+}
+
+fn forward_in(
+    leader: &mut Server,
+    session: SessionId,
+    is_global: bool,
+    op: i32,
+    body: Vec<u8>,
+) -> Option<ErrorCode> {
     leader.hear_learner(ToLeader::Request(ForwardedRequest {
-        session: SESSION,
+        session,
         is_global,
         cxid: 0,
         op,
@@ -94,4 +104,17 @@ fn an_unknown_session_only_writes_if_it_may_be_local() {
     assert_eq!(global, Some(ErrorCode::SESSION_EXPIRED));
     let local = forward(&mut leader, false, op_code::CREATE, create("/a", 0));
     assert_eq!(local, None);
+}
+
+/// Apache ZooKeeper and RooKeeper 0.5 never say that a session is global.
+#[test]
+fn a_session_that_the_leader_created_is_not_a_learners_local_one() {
+    let mut leader = Server::leading(locally());
+    // Server 1 may be an observer, whose requests an Apache follower forwards.
+    for (creator, error) in [(LEADER.0, Some(ErrorCode::SESSION_EXPIRED)), (1, None)] {
+        let session = SessionKeys::new(creator, [7; 32]).next_id();
+        let body = create("/a", 0);
+        let logged = forward_in(&mut leader, session, false, op_code::CREATE, body);
+        assert_eq!(logged, error);
+    }
 }
