@@ -355,6 +355,8 @@ impl Log {
     /// The snapshot has replaced log and state. `proposed` is the version of the proposed ensemble.
     pub(crate) fn on_installed(&mut self, zxid: Zxid, proposed: Option<i64>) {
         let (lineage, ancestry) = self.installing.take().unwrap_or_default();
+        // `Store::install` has then discarded the history, and is recovering, too.
+        let had_own_records = self.lineage.has_own_records(Some(&lineage));
         self.lineage = lineage;
         // The snapshot may lack records that this server has acknowledged. If the leader fails
         // before it sends them again, this server must not vote as if it had never had them.
@@ -362,7 +364,7 @@ impl Log {
             // Positions on the old timeline mean nothing on the new one.
             self.current_epoch = 0;
             self.recovering = Some(Recovering::OTHER_TIMELINE);
-        } else if snapshot_may_lose_records(zxid, self.last(), proposed) {
+        } else if had_own_records || snapshot_may_lose_records(zxid, self.last(), proposed) {
             self.enter_recovery(Recovering {
                 cause: Cause::OldSnapshot,
                 highest_known_position: self.position(),

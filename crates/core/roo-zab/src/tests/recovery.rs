@@ -246,6 +246,26 @@ fn a_snapshot_leaves_it_open_whether_a_proposed_ensemble_is_in_the_history() {
     );
 }
 
+/// The store resets its current epoch when it discards such records. Only a recovering server writes
+/// that epoch again if the leader's is still the same.
+#[test]
+fn a_server_recovers_after_a_snapshot_has_replaced_its_standalone_records() {
+    let mut known = recovered(ensemble(0, &[1, 2, 3], &[]));
+    known.lineage.continue_standalone(known.applied, 7);
+    let installed = Event::SnapshotInstalled {
+        link: LinkId(2),
+        zxid: known.applied,
+        proposed: None,
+    };
+    let (mut zab, mut effects) = started(config(ServerId(1)), known);
+    assert_eq!(zab.recovering(), None);
+    zab.handle(Time(0), installed, &mut effects);
+    assert_eq!(
+        zab.recovering().map(|it| it.cause),
+        Some(Cause::OldSnapshot)
+    );
+}
+
 #[test]
 fn a_voter_stops_waiting_for_better_votes_when_its_candidate_leads() {
     let voters = ensemble(0, &[1, 2, 3], &[]);
