@@ -294,6 +294,29 @@ fn records_of_a_standalone_server_never_stay_behind_the_leaders_snapshot() {
     });
 }
 
+/// The old files can outlive the installation, and are used again if the snapshot is damaged.
+#[test]
+fn the_commit_mark_never_covers_records_that_a_snapshot_has_replaced() {
+    let common = Zxid::new(2, 8);
+    let leaders = [upto(common), zxids(3, 1..=1)].concat();
+    let work = |disk: &_, (): &mut ()| {
+        let mut server = Server::start(disk, MEMBER)?;
+        server.store.persist_epoch(EpochFile::Accepted, 3)?;
+        server.install(&leaders)
+    };
+    crash_at_every_step(&member_disk(), work, |disk, (), _| {
+        let mut server = Server::on(disk, MEMBER);
+        if server.history != leaders {
+            return;
+        }
+        let store = &mut server.store;
+        store.record_progress(store.last, [].into()).unwrap();
+        let disk = disk.after_kill();
+        edit(&disk, "snapshot.300000001", |bytes| bytes[20] ^= 1);
+        assert!(Server::on(&disk, MEMBER).opened.commit_mark <= common);
+    });
+}
+
 #[test]
 fn the_log_continues_after_an_installed_snapshot() {
     for last in [Zxid::new(1, 9), Zxid::new(2, 10)] {
