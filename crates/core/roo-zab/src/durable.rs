@@ -255,12 +255,17 @@ impl Log {
     }
 
     /// Marks everything up to `upto` as committed.
-    pub(crate) fn commit(&mut self, upto: Zxid) {
+    pub(crate) fn commit(&mut self, mut upto: Zxid) {
         assert!(
             upto <= self.last(),
             "commit {upto} beyond the end {}",
             self.last()
         );
+        // The beginning of an epoch stands for the last record before it, which is where the
+        // history ends if a later leader truncates the whole epoch.
+        if upto.counter() == 0 {
+            upto = self.window.at_or_before(upto).unwrap_or(upto);
+        }
         self.committed = self.committed.max(upto);
         self.commit_mark = self.commit_mark.max(upto);
     }

@@ -20,6 +20,15 @@ fn handle(zab: &mut Zab, events: impl IntoIterator<Item = Event>) -> Vec<Effect>
     effects
 }
 
+fn opened_link(effects: Vec<Effect>) -> Option<LinkId> {
+    effects.into_iter().find_map(|effect| {
+        let Effect::Link(LinkEffect::Open { link, .. }) = effect else {
+            return None;
+        };
+        Some(link)
+    })
+}
+
 /// Server 1, which has lost its disk.
 fn emptied() -> Zab {
     let recovered = RecoveredState {
@@ -185,13 +194,7 @@ fn after_a_failed_truncation(later_epoch: u32) -> (Zab, LinkId, Vec<Effect>) {
     ];
     handle(&mut zab, votes.into_iter().chain(invitation(link, 3)));
     let events = [Event::Received { link, message }];
-    let link = handle(&mut zab, events).into_iter().find_map(|effect| {
-        let Effect::Link(LinkEffect::Open { link, .. }) = effect else {
-            return None;
-        };
-        Some(link)
-    });
-    let link = link.expect("it reconnects");
+    let link = opened_link(handle(&mut zab, events)).expect("it reconnects");
     let events = invitation(link, later_epoch).into_iter();
     let effects = handle(&mut zab, events.take(if later_epoch > 3 { 3 } else { 2 }));
     (zab, link, effects)
@@ -260,6 +263,63 @@ fn a_commit_mark_at_the_beginning_of_an_epoch_proves_no_loss() {
         let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { why, .. }) if *why == expected);
         assert!(handle(&mut zab, events).iter().any(closes), "{expected}");
     }
+}
+
+#[test]
+fn a_commit_of_an_epochs_beginning_lets_a_later_leader_truncate_the_whole_epoch() {
+    let (voters, to) = (ensemble(0, &[1, 2, 3], &[]), Zxid::new(1, 3));
+    let uncommitted = crate::Proposal {
+        zxid: Zxid::new(2, 1),
+        txn: "uncommitted".into(),
+        ensemble: None,
+    };
+    let recovered = RecoveredState {
+        accepted_epoch: 2,
+        current_epoch: 2,
+        unapplied: Vec::from([uncommitted]),
+        ..recovered(voters.clone())
+    };
+    let (mut zab, _) = started(config(ServerId(1)), recovered);
+    let join = |zab: &mut Zab, epoch| {
+        let votes = [
+            notified(3, PeerState::Leading, 1, 3, 3),
+            notified(2, PeerState::Following, 1, 3, 3),
+        ];
+        let link = opened_link(handle(zab, votes)).expect("it connects");
+        let message = Message::LeaderInfo {
+            epoch,
+            active: None,
+            proposed: None,
+            kind: PeerKind::RooKeeper,
+        };
+        let received = Event::Received { link, message };
+        handle(zab, [Event::LinkOpened { link }, received]);
+        link
+    };
+    let link = join(&mut zab, 2);
+    let (epoch, upto, ensemble) = (2, Zxid::new(2, 0), voters);
+    let messages = [
+        Message::Diff { upto },
+        Message::NewLeader { epoch, ensemble },
+        Message::UpToDate,
+    ];
+    let events = messages.map(|message| Event::Received { link, message });
+    handle(&mut zab, events);
+    handle(&mut zab, [Event::LinkClosed { link }]);
+
+    let (link, message) = (join(&mut zab, 3), Message::Trunc { to });
+    let (which, epoch) = (EpochKind::Accepted, 3);
+    let durable = Event::EpochDurable { which, epoch };
+    let effects = handle(&mut zab, [durable, Event::Received { link, message }]);
+    let last = effects.into_iter().find_map(|effect| {
+        let Effect::File(FileEffect::Truncate { after }) = effect else {
+            return None;
+        };
+        Some(after)
+    });
+    let last = last.expect("it truncates");
+    handle(&mut zab, [Event::Truncated { last }]);
+    assert_eq!(zab.status().last_proposed, to);
 }
 
 #[test]
