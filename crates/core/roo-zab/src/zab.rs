@@ -352,6 +352,11 @@ impl Zab {
         let proposed = server.membership.persisted_proposed();
         server.log.on_installed(zxid, proposed.map(|it| it.version));
         server.forget_unlogged_ensemble(effects);
+        // A snapshot may bring another cluster id. A learner that has already connected would adopt
+        // the old one from its handshake if this server were elected, so it must connect again.
+        for learner in core::mem::take(&mut self.early_learners) {
+            close(learner.link, CloseReason::NotLeading, effects);
+        }
         match &mut self.role_state {
             RoleState::Learning(learner) => learner.on_installed(link, server, effects),
             RoleState::Draining { .. } | RoleState::Looking | RoleState::Leading(_) => {
