@@ -72,6 +72,14 @@ impl World {
         }
     }
 
+    /// The leader, if it has sent snapshots and reports a mismatch.
+    fn undecided_leader(&mut self) -> Option<usize> {
+        self.leader().filter(|leader| {
+            let leader = self.servers[*leader].full_server();
+            leader.is_some_and(|it| it.has_sent_snapshot && it.replica.has_digest_mismatch())
+        })
+    }
+
     /// After the storm, every wrong tree must be replaced. A leader may only report the mismatch if
     /// it has sent snapshots, whose digests don't count; a restart makes it forget them.
     pub(crate) fn await_right_trees(&mut self) {
@@ -82,16 +90,15 @@ impl World {
             // A tree that is wrong while nothing is written waits for a regular check.
             let end =
                 self.now + (liveness_timeout_ms(&self.options) + 40 * self.options.tick_ms) * 1000;
+            // Not just the leader at the end: with short epochs, there may be an election then.
+            let mut leader = None;
             while self.now < end && !self.has_ended() {
                 if !self.servers.iter_mut().any(has_wrong_tree) {
                     return;
                 }
                 self.run_until(self.now + 20_000);
+                leader = self.undecided_leader().or(leader);
             }
-            let leader = self.leader().filter(|leader| {
-                let leader = self.servers[*leader].full_server();
-                leader.is_some_and(|it| it.has_sent_snapshot && it.replica.has_digest_mismatch())
-            });
             let Some(leader) = leader.filter(|_| restarts < MAX_RESTARTS && !self.has_ended())
             else {
                 break;
