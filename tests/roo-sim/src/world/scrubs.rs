@@ -7,7 +7,7 @@ use roo_node::scrub::{Pass, Repair, Scrubber};
 use roo_proto::ids::Zxid;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::file_name::{SnapshotFile, list_snapshots};
+use roo_store::file_name::{SnapshotFile, list_logs, list_snapshots};
 use roo_store::recovery::Loader;
 use roo_store::store::Store;
 
@@ -109,7 +109,7 @@ impl World {
                 self.on_finding(server, finding);
                 let repair = repair.ok()?;
                 if repair.is_none() && is_unchanged {
-                    self.check_restart(server, scrub.faults);
+                    self.check_restart(server, scrub.faults, scrub.last);
                 }
                 Stage::AwaitCommit(repair?)
             }
@@ -124,8 +124,9 @@ impl World {
                 let repair = repair.verify(&*disk, snapshot, &verify_snapshot);
                 let finished = repair.finish(&mut scrub.scrubber, store, &*disk, &dir, now);
                 finished.ok()?;
+                let last = store.last();
                 self.counts.reach("repaired by a scrub");
-                self.check_restart(server, scrub.faults);
+                self.check_restart(server, scrub.faults, last);
                 return None;
             }
             waiting @ (Stage::AwaitCommit(_) | Stage::AwaitSnapshot(_)) => waiting,
@@ -149,12 +150,21 @@ impl World {
     }
 
     /// Checks that a server could restart with all its data after a pass, unless there is new damage.
-    fn check_restart(&mut self, server: usize, faults: u64) {
+    /// Its history ends at `last`.
+    fn check_restart(&mut self, server: usize, faults: u64, last: Zxid) {
         let process = &self.servers[server];
         if !process.health.is_damaged || process.health.faults != faults {
             return;
         }
         let mut copy = process.storage.after_kill(&self.options);
+        // A failed write can leave a log without records. A scrub skips it until the history has passed
+        // it, because it looks like a log that is just being created.
+        let (disk, dir) = (&copy.host.disk, copy.host.data_dir());
+        for log in list_logs(disk, &dir.logs).unwrap_or_default() {
+            if log.zxid > last {
+                _ = disk.remove(&log.path);
+            }
+        }
         let problem = match copy.start(process.id, &self.options, &mut self.rng) {
             Err(error) => error.to_string(),
             Ok(found) if found.node.opened.recovering.is_some() => {
