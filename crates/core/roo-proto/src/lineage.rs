@@ -174,6 +174,12 @@ impl Lineage {
         }
     }
 
+    /// The last zxid, up to `last`, that no later epoch of this lineage is known to have dropped.
+    #[must_use]
+    pub fn last_kept(&self, last: Zxid) -> Zxid {
+        self.last_common(last, self)
+    }
+
     /// The last zxid of this history, up to `last`, that `other` isn't known to lack.
     fn last_common(&self, mut last: Zxid, other: &Self) -> Zxid {
         loop {

@@ -259,14 +259,9 @@ impl<'a> Startup<'a> {
         let state = &mut self.state;
         state.predecessors = scan.predecessors.clone();
 
-        // A history that doesn't reach the mark's epoch may end with records that were never
-        // committed: the snapshot that had replaced them may be what is lost.
-        if state.commit_mark.epoch() > last.epoch() {
-            state.commit_mark = Zxid::ZERO;
-        }
         // Marks beyond the remaining history would wrongly cover the records that are appended
-        // next.
-        state.commit_mark = state.commit_mark.min(scan.applied);
+        // next. That history may also end with records that a lost snapshot had replaced.
+        state.commit_mark = state.lineage.last_kept(state.commit_mark.min(scan.applied));
         state.durable_mark = state.durable_mark.min(last);
         Ok(())
     }

@@ -299,9 +299,16 @@ fn records_of_a_standalone_server_never_stay_behind_the_leaders_snapshot() {
 fn the_commit_mark_never_covers_records_that_a_snapshot_has_replaced() {
     let common = Zxid::new(2, 8);
     let leaders = [upto(common), zxids(3, 1..=1)].concat();
+    let lineage = Lineage::from_iter([roo_proto::lineage::EpochStart {
+        epoch: 3,
+        token: 1,
+        predecessor: common,
+        branch: None,
+    }]);
     let work = |disk: &_, (): &mut ()| {
         let mut server = Server::start(disk, MEMBER)?;
         server.store.persist_epoch(EpochFile::Accepted, 3)?;
+        server.store.stage_lineage(lineage.clone());
         server.install(&leaders)
     };
     crash_at_every_step(&member_disk(), work, |disk, (), _| {
@@ -309,11 +316,28 @@ fn the_commit_mark_never_covers_records_that_a_snapshot_has_replaced() {
         if server.history != leaders {
             return;
         }
+        server.store.stage_lineage(lineage.clone());
+        server.adopt(3).unwrap();
         let store = &mut server.store;
         store.record_progress(store.last, [].into()).unwrap();
         let disk = disk.after_kill();
         edit(&disk, "snapshot.300000001", |bytes| bytes[20] ^= 1);
         assert!(Server::on(&disk, MEMBER).opened.commit_mark <= common);
+    });
+}
+
+/// Otherwise, the server wouldn't report the remaining records as lost.
+#[test]
+fn a_crash_while_leaving_a_timeline_keeps_the_commit_mark_of_the_remaining_records() {
+    let work = |disk: &_, (): &mut ()| {
+        let mut server = Server::start(disk, MEMBER)?;
+        let mut lost = server.replaced_files(crate::replaced_files::Reason::Lost)?;
+        server.store.leave_timeline(Zxid::new(1, 2), &mut lost)
+    };
+    crash_at_every_step(&member_disk(), work, |disk, (), _| {
+        let server = Server::on(disk, MEMBER);
+        let committed = server.store.last.min(Zxid::new(2, 7));
+        assert_eq!(server.opened.commit_mark, committed);
     });
 }
 
