@@ -329,6 +329,9 @@ impl Zab {
         epoch: u32,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
+        if which == EpochKind::Current {
+            self.discard_handshakes(effects);
+        }
         let server = &mut self.server;
         server.log.on_epoch_durable(which, epoch);
         match &mut self.role_state {
@@ -345,6 +348,7 @@ impl Zab {
         revealed: Option<Arc<Ensemble>>,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
+        self.discard_handshakes(effects);
         let server = &mut self.server;
         if let Some(ensemble) = revealed {
             server.membership.propose(&ensemble, effects);
@@ -352,11 +356,6 @@ impl Zab {
         let proposed = server.membership.persisted_proposed();
         server.log.on_installed(zxid, proposed.map(|it| it.version));
         server.forget_unlogged_ensemble(effects);
-        // A snapshot may bring another cluster id. A learner that has already connected would adopt
-        // the old one from its handshake if this server were elected, so it must connect again.
-        for learner in core::mem::take(&mut self.early_learners) {
-            close(learner.link, CloseReason::NotLeading, effects);
-        }
         match &mut self.role_state {
             RoleState::Learning(learner) => learner.on_installed(link, server, effects),
             RoleState::Draining { .. } | RoleState::Looking | RoleState::Leading(_) => {
@@ -550,6 +549,14 @@ impl Zab {
                 });
                 NextRole::Stay
             }
+        }
+    }
+
+    /// Makes the early learners connect again, because a leader's snapshot or epoch may have changed this
+    /// server's cluster id. If it were elected, they would adopt the old id from their handshakes.
+    fn discard_handshakes(&mut self, effects: &mut Vec<Effect>) {
+        for learner in core::mem::take(&mut self.early_learners) {
+            close(learner.link, CloseReason::NotLeading, effects);
         }
     }
 

@@ -322,20 +322,21 @@ fn a_commit_of_an_epochs_beginning_lets_a_later_leader_truncate_the_whole_epoch(
     assert_eq!(zab.status().last_proposed, to);
 }
 
-/// The leader may fail during the installation, and this server may then be elected.
+/// The leader may fail meanwhile, and this server may then be elected.
 #[test]
-fn a_learner_that_waits_while_a_snapshot_is_installed_must_repeat_its_handshake() {
-    let (early, peer) = (LinkId(1), ServerId(2));
-    let events = [
-        Event::LinkAccepted { link: early, peer },
-        Event::SnapshotInstalled {
-            link: LinkId(2),
-            zxid: Zxid::ZERO,
-            proposed: None,
-        },
-    ];
-    let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { link, .. }) if *link == early);
-    assert!(handle(&mut emptied(), events).iter().any(closes));
+fn a_learner_that_waits_while_the_cluster_id_may_change_must_repeat_its_handshake() {
+    let installed = Event::SnapshotInstalled {
+        link: LinkId(2),
+        zxid: Zxid::ZERO,
+        proposed: None,
+    };
+    let (which, epoch) = (EpochKind::Current, 1);
+    for adoption in [installed, Event::EpochDurable { which, epoch }] {
+        let (early, peer) = (LinkId(1), ServerId(2));
+        let events = [Event::LinkAccepted { link: early, peer }, adoption];
+        let closes = |effect: &Effect| matches!(effect, Effect::Link(LinkEffect::Close { link, .. }) if *link == early);
+        assert!(handle(&mut emptied(), events).iter().any(closes));
+    }
 }
 
 #[test]
