@@ -256,14 +256,22 @@ impl<'a> Startup<'a> {
             // An earlier `roo recover` doesn't cover new damage, or a copy of the directory.
             Mode::Normal => state.is_forced &= state.health.recovering.is_none(),
         }
-        let state = &mut self.state;
-        state.predecessors = scan.predecessors.clone();
-
-        // Marks beyond the remaining history would wrongly cover the records that are appended
-        // next. That history may also end with records that a lost snapshot had replaced.
-        state.commit_mark = state.lineage.last_kept(state.commit_mark.min(scan.applied));
-        state.durable_mark = state.durable_mark.min(last);
+        self.state.predecessors = scan.predecessors.clone();
+        self.lower_marks(scan);
         Ok(())
+    }
+
+    /// Marks beyond the remaining history would wrongly cover the records that are appended next.
+    fn lower_marks(&mut self, scan: &Scan) {
+        let (state, last) = (&mut self.state, scan.replayed.last);
+        // If whole epochs are missing, so may be a snapshot that had replaced the last records.
+        let committed = if state.commit_mark.epoch() > last.epoch() {
+            state.lineage.last_kept(scan.applied)
+        } else {
+            scan.applied
+        };
+        state.commit_mark = state.commit_mark.min(committed);
+        state.durable_mark = state.durable_mark.min(last);
     }
 
     /// For a forced start: ends any recovery, and accepts the history up to `last` as it is.

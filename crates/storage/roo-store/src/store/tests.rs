@@ -3,6 +3,7 @@ use std::io;
 use std::sync::Mutex;
 
 use roo_proto::ensemble::Ensemble;
+use roo_proto::lineage::EpochStart;
 
 use super::*;
 use crate::disk::layer::Operation;
@@ -294,21 +295,24 @@ fn records_of_a_standalone_server_never_stay_behind_the_leaders_snapshot() {
     });
 }
 
+fn epoch_3_after(predecessor: Zxid) -> Lineage {
+    Lineage::from_iter([EpochStart {
+        epoch: 3,
+        token: 1,
+        predecessor,
+        branch: None,
+    }])
+}
+
 /// The old files can outlive the installation, and are used again if the snapshot is damaged.
 #[test]
 fn the_commit_mark_never_covers_records_that_a_snapshot_has_replaced() {
     let common = Zxid::new(2, 8);
     let leaders = [upto(common), zxids(3, 1..=1)].concat();
-    let lineage = Lineage::from_iter([roo_proto::lineage::EpochStart {
-        epoch: 3,
-        token: 1,
-        predecessor: common,
-        branch: None,
-    }]);
     let work = |disk: &_, (): &mut ()| {
         let mut server = Server::start(disk, MEMBER)?;
         server.store.persist_epoch(EpochFile::Accepted, 3)?;
-        server.store.stage_lineage(lineage.clone());
+        server.store.stage_lineage(epoch_3_after(common));
         server.install(&leaders)
     };
     crash_at_every_step(&member_disk(), work, |disk, (), _| {
@@ -316,7 +320,7 @@ fn the_commit_mark_never_covers_records_that_a_snapshot_has_replaced() {
         if server.history != leaders {
             return;
         }
-        server.store.stage_lineage(lineage.clone());
+        server.store.stage_lineage(epoch_3_after(common));
         server.adopt(3).unwrap();
         let store = &mut server.store;
         store.record_progress(store.last, [].into()).unwrap();
@@ -324,6 +328,17 @@ fn the_commit_mark_never_covers_records_that_a_snapshot_has_replaced() {
         edit(&disk, "snapshot.300000001", |bytes| bytes[20] ^= 1);
         assert!(Server::on(&disk, MEMBER).opened.commit_mark <= common);
     });
+}
+
+/// An Apache leader doesn't replace a lineage that ends with an epoch which no quorum adopted.
+#[test]
+fn an_abandoned_epoch_in_the_lineage_does_not_lower_the_commit_mark() {
+    let disk = member_disk();
+    let mut server = Server::on(&disk, MEMBER);
+    server.store.stage_lineage(epoch_3_after(Zxid::new(2, 5)));
+    server.adopt(3).unwrap();
+    let opened = Server::on(&disk.after_kill(), MEMBER).opened;
+    assert_eq!(opened.commit_mark, Zxid::new(2, 7));
 }
 
 /// Otherwise, the server wouldn't report the remaining records as lost.
