@@ -72,12 +72,10 @@ impl World {
         }
     }
 
-    /// The leader, if it has sent snapshots and reports a mismatch.
-    fn undecided_leader(&mut self) -> Option<usize> {
-        self.leader().filter(|leader| {
-            let leader = self.servers[*leader].full_server();
-            leader.is_some_and(|it| it.has_sent_snapshot && it.replica.has_digest_mismatch())
-        })
+    /// Whether a leader has sent snapshots, and reports a mismatch.
+    fn is_undecided(&mut self, leader: usize) -> bool {
+        let leader = self.servers[leader].full_server();
+        leader.is_some_and(|it| it.has_sent_snapshot && it.replica.has_digest_mismatch())
     }
 
     /// After the storm, every wrong tree must be replaced. A leader may only report the mismatch if
@@ -97,7 +95,9 @@ impl World {
                     return;
                 }
                 self.run_until(self.now + 20_000);
-                leader = self.undecided_leader().or(leader);
+                if let Some(current) = self.leader().filter(|it| leader != Some(*it)) {
+                    leader = self.is_undecided(current).then_some(current);
+                }
             }
             let Some(leader) = leader.filter(|_| restarts < MAX_RESTARTS && !self.has_ended())
             else {

@@ -160,10 +160,9 @@ impl World {
         // A failed write can leave a log without records. A scrub skips it until the history has passed
         // it, because it looks like a log that is just being created.
         let (disk, dir) = (&copy.host.disk, copy.host.data_dir());
-        for log in list_logs(disk, &dir.logs).unwrap_or_default() {
-            if log.zxid > last {
-                _ = disk.remove(&log.path);
-            }
+        let mut logs = list_logs(disk, &dir.logs).unwrap_or_default();
+        if let Some(newest) = logs.pop_if(|it| it.zxid > last) {
+            _ = disk.remove(&newest.path);
         }
         let problem = match copy.start(process.id, &self.options, &mut self.rng) {
             Err(error) => error.to_string(),
