@@ -10,6 +10,7 @@ use crate::disk::layer::Operation;
 use crate::encryption::tests::disks;
 use crate::file_name::zxid_in_name;
 use crate::log::reader::FileReader;
+use crate::replaced_files::Reason;
 use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{content, crash_at_every_step, edit};
 use crate::testing::hooked_disk::hooked;
@@ -201,7 +202,7 @@ fn a_crash_at_any_step_of_an_installation_leaves_one_history_or_the_other() {
 #[test]
 fn a_crash_while_a_timeline_is_left_never_gives_its_records_the_new_lineage() {
     let (disk, after) = (member_disk(), Zxid::new(1, 2));
-    let start = roo_proto::lineage::EpochStart {
+    let start = EpochStart {
         epoch: 2,
         token: 7,
         predecessor: after,
@@ -209,7 +210,7 @@ fn a_crash_while_a_timeline_is_left_never_gives_its_records_the_new_lineage() {
     };
     let work = |disk: &Arc<dyn Disk>, (): &mut ()| {
         let mut server = Server::start(disk, MEMBER)?;
-        let mut lost = server.replaced_files(crate::replaced_files::Reason::Lost)?;
+        let mut lost = server.replaced_files(Reason::Lost)?;
         server.store.stage_lineage(Lineage::from_iter([start]));
         server.store.leave_timeline(after, &mut lost)
     };
@@ -346,7 +347,7 @@ fn an_abandoned_epoch_in_the_lineage_does_not_lower_the_commit_mark() {
 fn a_crash_while_leaving_a_timeline_keeps_the_commit_mark_of_the_remaining_records() {
     let work = |disk: &_, (): &mut ()| {
         let mut server = Server::start(disk, MEMBER)?;
-        let mut lost = server.replaced_files(crate::replaced_files::Reason::Lost)?;
+        let mut lost = server.replaced_files(Reason::Lost)?;
         server.store.leave_timeline(Zxid::new(1, 2), &mut lost)
     };
     crash_at_every_step(&member_disk(), work, |disk, (), _| {
