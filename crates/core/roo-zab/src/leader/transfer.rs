@@ -260,9 +260,17 @@ impl Leader {
             0 => config.heartbeat_timeout_ms,
             _ => server.ticks_ms(config.sync_limit),
         };
+        // Apache's servers only follow a successor that already has a quorum. Without one, the transfer
+        // would end in an election, which this server could win again and again.
+        let can_succeed = || {
+            let is_told = |id| self.has_learner(id, |it| it.kind() == PeerKind::RooKeeper);
+            let membership = &server.membership;
+            membership.has_quorum(|id| id == server.me() || is_told(id))
+        };
         // A transfer for priority isn't urgent, so it waits until the target's disk is fast.
         let is_preferred = |it: &LearnerLink| {
             it.priority > config.priority
+                && can_succeed()
                 && it.election_ms() <= config.tick_ms.max(config.heartbeat_timeout_ms)
                 && server.now.millis_since(it.stable_since) >= min_stable_ms
         };

@@ -248,6 +248,26 @@ fn the_leadership_moves_to_the_highest_priority() {
 }
 
 #[test]
+fn a_higher_priority_waits_while_a_quorum_needs_apaches_servers() {
+    let (mut world, [leader, preferred, a, b, c]) = ensemble_of();
+    let reconnect = |world: &mut World, kind, ids: &[ServerId]| {
+        world.learner_kind = kind;
+        for id in ids {
+            world.break_links(leader, *id);
+            world.advance(1_000);
+        }
+    };
+    reconnect(&mut world, crate::PeerKind::Apache, &[a, b, c]);
+    world.crash(preferred, 0);
+    (world.config.priority, world.learner_kind) = (2, crate::PeerKind::RooKeeper);
+    world.start(preferred);
+    world.advance(2 * world.config.sync_timeout_ms());
+    assert_eq!(world.leader(), Some(leader));
+    reconnect(&mut world, crate::PeerKind::RooKeeper, &[a]);
+    assert_eq!(world.leader(), Some(preferred));
+}
+
+#[test]
 fn a_server_with_priority_0_hands_over_at_once() {
     let (mut world, [leader, reluctant, _]) = ensemble_of();
     world.crash(reluctant, 0);
