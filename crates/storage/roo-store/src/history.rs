@@ -107,8 +107,7 @@ impl HistoryReader {
         let Some(file) = files.iter().rev().find(|file| file.zxid <= from) else {
             return Ok(None);
         };
-        let base = Zxid(file.zxid.0.saturating_sub(1));
-        let log = LogReader::after(Arc::clone(disk), dir, base, max_payload)?;
+        let log = LogReader::from_log(Arc::clone(disk), dir, file, max_payload)?;
         let mut reader = Self {
             log,
             upto,
@@ -318,6 +317,16 @@ mod tests {
         let reader =
             HistoryReader::open_complete(&disk, &dir, from, upto, 1024, |it| it <= max_bytes);
         reader.unwrap().is_some()
+    }
+
+    #[test]
+    fn damage_in_an_earlier_log_does_not_matter() {
+        let (disk, dir) = log();
+        let earlier = &list_logs(disk.as_ref(), &dir).unwrap()[0].path;
+        crate::small_file::replace(disk.as_ref(), earlier, &[0xAB; 100]).unwrap();
+        let open = |from| HistoryReader::open(&disk, &dir, from, Zxid::new(2, 3), 1024);
+        assert!(open(Zxid::new(1, 3)).is_err());
+        assert!(open(Zxid::new(1, 4)).unwrap().is_some());
     }
 
     #[test]

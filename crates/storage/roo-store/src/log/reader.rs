@@ -549,6 +549,19 @@ impl LogReader {
         })
     }
 
+    /// Reads the records of `first` and all later logs, without opening an earlier one.
+    pub(crate) fn from_log(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        first: &LogFile,
+        max_payload: usize,
+    ) -> Result<Self, StoreError> {
+        let base = Zxid(first.zxid.0.saturating_sub(1));
+        let mut reader = Self::after(disk, dir, base, max_payload)?;
+        reader.files.retain(|file| file.zxid >= first.zxid);
+        Ok(reader)
+    }
+
     /// Sets how far the log is known to have been synced. After that, the newest file may end in a
     /// write of which only some sectors have reached the disk.
     #[must_use]
