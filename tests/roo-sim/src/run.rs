@@ -117,12 +117,29 @@ pub(crate) fn storm_and_calm(world: &mut World) {
         {
             return settle_sessions(world);
         }
-        if world.now > end && !has_recovered && recover_from_late_witness(world) {
+        if world.now > end
+            && !has_recovered
+            && (recover_from_late_witness(world) || roll_damaged_log(world))
+        {
             (end, has_recovered) = (world.now + bound_ms * 1000, true);
         } else if world.now > end {
             time_out(world, &[], bound_ms);
         }
     }
+}
+
+/// Makes a leader with damaged files take a snapshot, which begins a new log. Returns whether it did.
+///
+/// A learner that needs records from a lost log waits for that. A real leader gets there after
+/// `snapCount` writes, but a simulated one may never.
+fn roll_damaged_log(world: &mut World) -> bool {
+    let is_damaged = |at: &usize| world.servers[*at].health.is_damaged;
+    let Some(leader) = world.leader().filter(is_damaged) else {
+        return false;
+    };
+    world.counts.reach("damaged log rolled");
+    world.snapshot(leader);
+    true
 }
 
 /// Breaks a minority. All other servers must serve, including those with damaged files.
