@@ -126,6 +126,12 @@ impl World {
             }
         }
         let health = &self.servers[server].health;
+        // A directory that has lost its id, and that a standalone server has used since, looks like that
+        // server's own. Its new id is settled, so that no ensemble overwrites it.
+        let is_unknown = self.cluster_ids.values().all(|it| it.id != id);
+        if health.has_run_standalone && health.faults > 1 && own.is_settled && is_unknown {
+            self.replacement_cluster_ids.insert(id);
+        }
         // A server keeps a settled id under a leader that has lost its own (ADR 0025).
         let must_adopt = |it: &ClusterId| !own.is_settled || it.is_settled || it.is_original;
         let lacks_leaders_id = self.cluster_ids.get(&epoch).is_some_and(must_adopt)
