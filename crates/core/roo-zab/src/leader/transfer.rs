@@ -31,7 +31,8 @@ pub(super) struct DiskLag {
     durable: Zxid,
     /// For how long a quorum of followers has been ahead of the disk, without a break.
     lagging_heartbeats: u64,
-    /// For how long the disk has lagged behind a quorum without completing any sync.
+    /// For how long the disk has had work without completing any sync. It doesn't start again when a
+    /// learner that waits for the disk reconnects.
     stalled_heartbeats: u64,
     /// For how long the election has been waiting for this disk alone.
     blocking_heartbeats: u64,
@@ -213,13 +214,14 @@ impl Leader {
         let durable = server.log.durable.max(Zxid::new(self.epoch, 0));
         let is_behind =
             self.has_quorum_of_others(server, |it| it.acked > durable || it.awaits_log());
+        let has_work = is_behind || durable < server.log.last();
         let before = self.disk_lag;
         let count = |continues: bool, count: u64| if continues { count + 1 } else { 0 };
         self.disk_lag = DiskLag {
             durable,
             lagging_heartbeats: count(is_behind, before.lagging_heartbeats),
             stalled_heartbeats: count(
-                is_behind && durable == before.durable,
+                has_work && durable == before.durable,
                 before.stalled_heartbeats,
             ),
             blocking_heartbeats: count(self.blocks_election(server), before.blocking_heartbeats),

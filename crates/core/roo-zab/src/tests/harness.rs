@@ -120,6 +120,8 @@ pub(super) struct World {
     pub(super) held_data: BTreeSet<ServerId>,
     /// Servers whose disks are stalled.
     pub(super) held_disks: BTreeSet<ServerId>,
+    /// Servers that can't read their logs or send snapshots for now.
+    pub(super) held_jobs: BTreeSet<ServerId>,
     sequence: u64,
     /// All transactions ever delivered, in order.
     pub(super) agreed: Vec<Proposal>,
@@ -301,6 +303,7 @@ impl World {
             held_acks: BTreeSet::new(),
             held_data: BTreeSet::new(),
             held_disks: BTreeSet::new(),
+            held_jobs: BTreeSet::new(),
             sequence: 0,
             agreed: Vec::new(),
             proposed: BTreeSet::new(),
@@ -551,7 +554,9 @@ impl World {
             {
                 all.push((*sequence, Choice::Storage(*id)));
             }
-            if let Some((sequence, _)) = node.jobs.front() {
+            if let Some((sequence, _)) = node.jobs.front()
+                && !self.held_jobs.contains(id)
+            {
                 all.push((*sequence, Choice::Job(*id)));
             }
         }

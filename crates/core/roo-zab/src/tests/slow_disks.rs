@@ -1,8 +1,8 @@
 //! Slow disks: what an election costs, and when a leader may cause one.
 
 use super::failures::ensemble_of;
-use super::harness::{Choice, World};
-use crate::message::PeerState;
+use super::harness::{Choice, World, config};
+use crate::message::{NO_VOTE, PeerState};
 
 /// Lets `ms` pass, after which every disk finishes the write that it was working on.
 fn one_slow_write(world: &mut World, ms: u64) {
@@ -86,6 +86,28 @@ fn a_leader_whose_disk_delays_no_commit_stays() {
     world.advance(3 * world.config.sync_timeout_ms());
     assert_eq!(world.leader(), Some(leader));
     assert_eq!(world.zab(leader).status().committed, zxid);
+}
+
+#[test]
+fn a_leader_with_a_hanging_disk_hands_over_even_if_the_waiting_learner_keeps_reconnecting() {
+    let mut config = config(NO_VOTE);
+    (config.commit_log_count, config.heartbeat_timeout_ms) = (1, 100);
+    let (mut world, [leader, behind, _]) = World::after_first_write(config, 1_000);
+    world.crash(behind, usize::MAX);
+    for _ in 0..3 {
+        world.propose(leader, "missed");
+        world.advance(100);
+    }
+    world.held_disks.insert(leader);
+    world.held_jobs.insert(leader);
+    world.propose(leader, "stalled");
+    for _ in 0..3 {
+        world.start(behind);
+        world.advance(world.config.sync_timeout_ms() - 150);
+        world.crash(behind, usize::MAX);
+        world.advance(100);
+    }
+    assert_ne!(world.leader(), Some(leader));
 }
 
 #[test]
