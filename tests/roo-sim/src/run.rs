@@ -229,10 +229,21 @@ fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
         let list = &it.storage.host.configured;
         world.options.apache_links == 0 && active.voters().all(|id| list.is_voter(id))
     };
+    // A server with lost logs stays down, and so doesn't answer those that are configured to ask it.
+    let has_lost_logs = world.servers.iter().any(|it| it.storage.has_lost_logs);
+    // Nor does it confirm a change to a server that has missed it, and whose list is another one.
+    let awaits_confirmation = |it: &Process| {
+        let has_missed = |zab: &Zab| zab.last_seen_ensemble().version < active.version;
+        has_lost_logs
+            && it.zab().is_some_and(has_missed)
+            && !it.storage.host.configured.has_same_quorums(active)
+    };
     let trusts = |id| {
         let at = world.position(id).filter(|at| !broken.contains(at));
         at.map(|at| &world.servers[at]).is_some_and(|it| {
-            it.health.recovering.is_none() && (it.health.has_served || can_vote_as_new(it))
+            it.health.recovering.is_none()
+                && (it.health.has_served || can_vote_as_new(it))
+                && !awaits_confirmation(it)
         })
     };
     // A leader with a wrong tree puts wrong digests into the logs of servers whose trees are right.
@@ -249,8 +260,6 @@ fn waits_for_operator(world: &World, broken: &[usize]) -> bool {
         .filter(|it| it.version > active.version);
     // The only server that knew of the last activation may have lost its files.
     let newest = known().map(Zab::ensemble).max_by_key(|it| it.version);
-    // A server with lost logs stays down, and so doesn't answer those that are configured to ask it.
-    let has_lost_logs = world.servers.iter().any(|it| it.storage.has_lost_logs);
     let listed = world.plan.as_ref().filter(|_| has_lost_logs);
     let mut needed = proposed.chain(newest).chain(listed).chain([&**active]);
     has_faults && needed.any(|it| !is_quorum(it, trusts))
