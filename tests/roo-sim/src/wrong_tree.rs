@@ -88,7 +88,7 @@ impl World {
             // A tree that is wrong while nothing is written waits for a regular check.
             let end =
                 self.now + (liveness_timeout_ms(&self.options) + 40 * self.options.tick_ms) * 1000;
-            // Not just the leader at the end: with short epochs, there may be an election then.
+            // Remember the last undecided leader, because the wait may end during an election.
             let mut leader = None;
             while self.now < end && !self.has_ended() {
                 if !self.servers.iter_mut().any(has_wrong_tree) {

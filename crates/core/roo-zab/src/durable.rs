@@ -360,7 +360,8 @@ impl Log {
     /// The snapshot has replaced log and state. `proposed` is the version of the proposed ensemble.
     pub(crate) fn on_installed(&mut self, zxid: Zxid, proposed: Option<i64>) {
         let (lineage, ancestry) = self.installing.take().unwrap_or_default();
-        // `Store::install` has then discarded the history, and is recovering, too.
+        // The store discards a standalone server's records before it installs a snapshot, and marks
+        // itself as recovering. This server must do the same, or it might never write its epoch again.
         let had_own_records = self.lineage.has_own_records(Some(&lineage));
         self.lineage = lineage;
         // The snapshot may lack records that this server has acknowledged. If the leader fails

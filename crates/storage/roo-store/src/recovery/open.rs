@@ -261,10 +261,11 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    /// Marks beyond the remaining history would wrongly cover the records that are appended next.
+    /// Lowers both marks to the remaining history, or they would cover the records appended next.
     fn lower_marks(&mut self, scan: &Scan) {
         let (state, last) = (&mut self.state, scan.replayed.last);
-        // If whole epochs are missing, so may be a snapshot that had replaced the last records.
+        // If the history doesn't reach the mark's epoch, a lost snapshot may have replaced its last
+        // records. The mark must not cover those, because they were never committed.
         let committed = if state.commit_mark.epoch() > last.epoch() {
             state.lineage.last_kept(scan.applied)
         } else {
