@@ -57,9 +57,7 @@ pub fn log_record(bytes: &[u8]) {
     let Ok((header, txn, digest)) = txn::decode_record(bytes) else {
         return;
     };
-    // Two empty paths have the length of a digest and look like one; no server lists them.
-    if matches!(&txn, Txn::CloseSession { paths: Some(paths) } if paths.iter().all(String::is_empty))
-    {
+    if lists_two_empty_paths(&txn) {
         return;
     }
     let mut again = Vec::new();
@@ -75,6 +73,14 @@ pub fn log_record(bytes: &[u8]) {
     } else {
         panic!("what was written cannot be read: {read:?}");
     }
+}
+
+/// Two empty paths have the length of a digest and look like one; no server lists them.
+fn lists_two_empty_paths(txn: &Txn) -> bool {
+    if let Txn::Multi(parts) = txn {
+        return parts.iter().any(lists_two_empty_paths);
+    }
+    matches!(txn, Txn::CloseSession { paths: Some(paths) } if *paths == ["", ""])
 }
 
 /// A whole log file, plain or encrypted, possibly damaged.
