@@ -45,7 +45,7 @@ pub struct Refusal {
 ///
 /// # Errors
 /// In this order: another reconfiguration is in progress, the client's version is outdated, the
-/// strings are invalid, or there are too few voters.
+/// strings are invalid, there are too few voters, or the ensemble exceeds a limit.
 pub fn plan(
     request: &Reconfig<'_>,
     context: &ReconfigContext<'_>,
@@ -76,6 +76,8 @@ pub fn plan(
     }
     next.outdated = last_seen.outdated.after_reconfig();
     next.version = zxid.0;
+    // Every server will write this ensemble to a file, and must be able to read it again.
+    next.check()?;
     Ok(next)
 }
 

@@ -372,6 +372,22 @@ fn a_joining_server_may_have_only_a_port_for_tls() {
 }
 
 #[test]
+fn joining_servers_must_stay_within_the_limits_of_a_configuration_file() {
+    let long = "a".repeat(254);
+    let addresses = Vec::from_iter((1..=33).map(|n| format!("h{n}:1:2")));
+    let members = Vec::from_iter((4..=1025).map(|n| format!("server.{n}=localhost:1:2;3")));
+    for joining in [
+        format!("server.4={long}:1:2;3"),
+        format!("server.4=a:1:2;{long}:3"),
+        format!("server.4={};3", addresses.join("|")),
+        members.join(","),
+    ] {
+        let refusal = planned(&request(&joining, ""), THREE, 2).unwrap_err();
+        assert!(refusal.why.contains("at most"), "{refusal:?}");
+    }
+}
+
+#[test]
 fn one_voter_is_enough_if_standalone_mode_is_off() {
     let alone = "server.1=a:1:2,server.2=b:1:2:observer";
     assert_eq!(
