@@ -75,6 +75,10 @@ settings! {
         /// Starts the API for clients at `/v1`. They have the same permissions as on the client port.
         "admin.api.enabled" => api: Option<bool> = None, |text, _| flag(text, true).map(Some),
             "true if only this machine reaches the admin server, and `clientPort` is set";
+        /// Port for the API alone, with HTTPS. It has the address, the certificates and the rules of
+        /// `secureClientPort`, and also works with `security.strict`.
+        "admin.api.securePort" => api_secure_port: Option<u16> = None,
+            |text, _| within(1..=u16::MAX)(text, 0).map(Some), "none";
         /// Web sites whose pages may use the API, such as `https://app.example.com`, separated by
         /// commas.
         "admin.api.allowedOrigins" => api_origins: Vec<String> = Vec::new(), origins, "none";

@@ -335,6 +335,11 @@ impl Settings {
                 config.four_letter_words.push(word.into());
             }
         }
+        if config.admin.api_secure_port.is_some() && config.client_tls.secure_address.is_none() {
+            let problem =
+                "this port uses the address and certificates of secureClientPort: set that as well";
+            return Err(self.custom_error("admin.api.securePort", problem));
+        }
         if config.admin.is_strict {
             let open = config.exposures(false).join("; ");
             if !open.is_empty() {

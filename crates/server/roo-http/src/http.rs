@@ -97,32 +97,25 @@ impl HttpServer {
         listener.map(run).transpose()
     }
 
-    /// Opens the configured ports for Prometheus.
+    /// Opens the configured ports that have a single purpose: for Prometheus, for `roo join`, and for
+    /// the API.
     ///
     /// # Errors
     /// When a port can't be used, or the system refuses to create a thread.
-    pub(crate) fn start_metrics(config: &ServerConfig) -> Result<Vec<Self>, PortError> {
-        let ports = port::open_metrics(&config.metrics)?.into_iter();
-        let run = |(listener, port)| {
-            Self::run(
-                Source::Port(listener),
-                &port,
-                config.memory,
-                RouteSet::Metrics,
-            )
+    pub(crate) fn start_others(config: &ServerConfig) -> Result<Vec<Self>, PortError> {
+        let metrics = port::open_metrics(&config.metrics)?.into_iter();
+        let ports = metrics.map(|it| (it, RouteSet::Metrics));
+        let ports = ports.chain(port::open_join(config)?.map(|it| (it, RouteSet::Join)));
+        let ports = ports.chain(port::open_api(config)?.map(|it| (it, RouteSet::Api)));
+        let run = |((listener, settings), pages)| {
+            Self::run(Source::Port(listener), &settings, config.memory, pages)
         };
         ports.map(run).collect()
     }
 
-    /// Opens the port for `roo join`, if there is one.
-    ///
-    /// # Errors
-    /// When the port can't be used, or the system refuses to create a thread.
-    pub(crate) fn start_join(config: &ServerConfig) -> Result<Option<Self>, PortError> {
-        let run = |(listener, port)| {
-            Self::run(Source::Port(listener), &port, config.memory, RouteSet::Join)
-        };
-        port::open_join(config)?.map(run).transpose()
+    /// Whether this is a port for Prometheus.
+    pub(crate) fn is_for_metrics(&self) -> bool {
+        self.state.pages == RouteSet::Metrics
     }
 
     /// Serves the tunnels of `roo console`, on a thread that the first one starts.
@@ -168,6 +161,7 @@ impl HttpServer {
             RouteSet::Metrics => "metrics",
             RouteSet::Console => "console",
             RouteSet::Join => "join",
+            RouteSet::Api => "api",
         };
         let thread = spawn(name, move || {
             if let Err(error) = serve(source, &acceptor, stopped) {

@@ -42,10 +42,9 @@ pub struct ServerWithHttp {
     backend: Backend,
     /// `None` if the admin server is off.
     http: Option<HttpServer>,
-    /// The ports for Prometheus.
-    metrics: Vec<HttpServer>,
+    /// The ports for Prometheus, `roo join` and the API.
+    others: Vec<HttpServer>,
     tunnels: Arc<TunnelServer>,
-    join: Option<HttpServer>,
     credentials: Option<tokio::sync::oneshot::Sender<()>>,
 }
 
@@ -62,8 +61,7 @@ impl ServerWithHttp {
         // Bind first, to report a port in use before a long load.
         let bound = BoundServer::new(config)?;
         let http = HttpServer::start(bound.config())?;
-        let metrics = HttpServer::start_metrics(bound.config())?;
-        let join = HttpServer::start_join(bound.config())?;
+        let others = HttpServer::start_others(bound.config())?;
         // Attach the backend in this callback, before clients are served: callers treat a response
         // on the client port as a sign that the HTTP ports are ready.
         let (server, (backend, tunnels)) = bound.start(events, is_stopping, |server| {
@@ -75,7 +73,7 @@ impl ServerWithHttp {
                 gateway,
                 snapshots: server.snapshots(),
             };
-            for port in http.iter().chain(&metrics).chain(&join) {
+            for port in http.iter().chain(&others) {
                 port.attach_backend(backend.clone());
             }
             let tunnels = HttpServer::for_tunnels(backend.clone());
@@ -87,9 +85,8 @@ impl ServerWithHttp {
             server,
             backend,
             http,
-            metrics,
+            others,
             tunnels,
-            join,
         })
     }
 
@@ -109,7 +106,8 @@ impl ServerWithHttp {
     /// port, this is the HTTP one.
     #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
-        self.metrics.first().map(|port| port.address)
+        let port = self.others.iter().find(|port| port.is_for_metrics());
+        port.map(|port| port.address)
     }
 
     /// The URL of the list of admin commands, for a browser on this machine.
@@ -128,6 +126,6 @@ impl ServerWithHttp {
     pub fn stop(self) {
         drop(self.credentials);
         self.server
-            .stop_with(|| drop((self.http, self.metrics, self.tunnels, self.join)));
+            .stop_with(|| drop((self.http, self.others, self.tunnels)));
     }
 }

@@ -188,6 +188,7 @@ keys:
   IPAuthenticationProvider.usexforwardedfor: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   admin.rateLimiterIntervalInMS: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   admin.api.enabled: {expected: 'true or false', pattern: '^((?i)true|false)$'}
+  admin.api.securePort: {expected: 'a whole number from 1 to 65535', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 1, max: 65535}
   admin.api.allowedOrigins: {}
   admin.api.maxStreams: {expected: 'a whole number from 2 to 100000000', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 2, max: 100000000}
   admin.api.maxWatchesPerSession: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod credentials;
+mod devices;
 
 use std::fs;
 use std::net::TcpStream;

@@ -196,6 +196,7 @@ impl HostArguments {
         let ports = [
             ("clientPort", "clientPort"),
             ("admin.serverPort", "admin.serverPort"),
+            ("admin.api.securePort", "admin.api.securePort"),
             ("metricsProvider.httpPort", "metricsProvider."),
             ("metricsProvider.httpsPort", "metricsProvider."),
         ];

@@ -19,7 +19,7 @@ impl Settings {
             return Ok(admin);
         }
         if admin.is_strict && admin.api == Some(true) {
-            let text = "admin.api.enabled=true has no effect, because security.strict=true turns the API off";
+            let text = "admin.api.enabled=true has no effect, because security.strict=true turns the API off on the admin port; use admin.api.securePort";
             self.warnings.push(text.into());
         }
         // Compat: C-217 in differences.md: Apache's server would start, and admit callers without a

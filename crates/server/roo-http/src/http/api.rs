@@ -19,7 +19,7 @@ use roo_server::access;
 use super::authorization;
 use super::cross_origin::allowed_origin;
 use super::listener::Caller;
-use super::state::AppState;
+use super::state::{AppState, RouteSet};
 
 /// The routes below `/v1/`.
 pub(super) fn rest(state: &Arc<AppState>) -> Router {
@@ -93,8 +93,14 @@ async fn authenticate(
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", why)
     })?;
     let admin = &backend.admin;
-    access::check_api(&admin.current_config())
-        .map_err(|why| Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string()))?;
+    // The listener can't check this for a request that arrives while the server loads its data.
+    authorization::check_certificate(admin, caller, state.pages)
+        .map_err(|_| Problem::forbidden("the certificate is refused"))?;
+    if state.pages != RouteSet::Api {
+        access::check_api(&admin.current_config()).map_err(|why| {
+            Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string())
+        })?;
+    }
     let mut principal = authorization::connection_principal(admin, caller, request.headers());
     access::check_address(&principal).map_err(|why| Problem::forbidden(&why.to_string()))?;
     authorization::log_in(admin, &mut principal, request.headers()).await?;

@@ -2,6 +2,7 @@
 //! caller's address, TLS certificate and `Authorization` header. Java:
 //! `Commands.handleAuthentication`.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use base64::Engine;
@@ -17,6 +18,8 @@ use roo_server::security::auth;
 use roo_server::shared::credentials;
 
 use super::listener::Caller;
+use super::slow_reader::check_login;
+use super::state::RouteSet;
 
 /// The principal of a caller before any login, with the identities of its address and certificate.
 pub(super) fn connection_principal(
@@ -131,20 +134,39 @@ fn client_ip(admin: &Admin, caller: &Caller, headers: &HeaderMap) -> Option<IpAd
     (!is_local_proxy).then_some(caller.address.ip())
 }
 
+/// Checks that the connection's certificate, if it has one, lets it make requests on a port with
+/// these routes. A refused caller must not be served as an anonymous one.
+///
+/// # Errors
+/// If the certificate is revoked. On the API's own port, also if `secureClientPort` would refuse it.
+pub(super) fn check_certificate(
+    admin: &Admin,
+    caller: &Caller,
+    routes: RouteSet,
+) -> io::Result<()> {
+    let is_unidentified = certificate_ids(admin, caller).is_empty() && !caller.chain.is_empty();
+    if is_unidentified && routes == RouteSet::Api {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    check_login(&caller.login)
+}
+
 /// The identities that the client port would give the owner of the connection's certificate.
-pub(super) fn certificate_ids<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
+fn certificate_ids<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
     caller.certificate_ids.get_or_init(|| {
-        let address = caller.address.ip().to_canonical();
-        let tls = admin.shared.clients.tls.as_ref();
-        let mut ids = tls.map_or_else(Vec::new, |tls| {
-            tls.identify_on_admin_port(address, &caller.chain)
-        });
+        let Some(tls) = &admin.shared.clients.tls else {
+            return Vec::new();
+        };
+        let mut ids = tls.identify_on_admin_port(caller.address.ip().to_canonical(), &caller.chain);
         if !ids.is_empty()
             && let Some(login) =
                 credentials::admit(&admin.shared, &caller.chain, None, &mut ids).transpose()
-            && caller.login.get_or_init(|| login.ok()).is_none()
         {
-            ids.clear();
+            if let Err(why) = &login {
+                tls.log_refusal(caller.address, why, admin.shared.clock.now());
+                ids.clear();
+            }
+            caller.login.get_or_init(|| login.ok());
         }
         ids
     })

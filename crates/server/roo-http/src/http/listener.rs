@@ -4,7 +4,6 @@
 //! It also serves *tunnels*: a browser's connections to the web console that `roo console` relays
 //! over the client port.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
@@ -228,8 +227,8 @@ impl Listener {
         let caller = &Arc::new(caller);
         let service = service_fn(move |request: Request<Incoming>| async move {
             if let Some(backend) = self.state.backend() {
-                // This ends the connection if its certificate is revoked.
-                super::authorization::certificate_ids(&backend.admin, caller);
+                // An error ends the connection, with the requests that wait behind this one.
+                super::authorization::check_certificate(&backend.admin, caller, self.state.pages)?;
             }
             let request = request.map(Body::new);
             let response = router::serve(self.router.clone(), Arc::clone(caller), request);
@@ -238,7 +237,7 @@ impl Listener {
                 let headers = response.headers_mut();
                 headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, io::Error>(response)
         });
         let stream = TokioIo::new(SlowReader::new(
             stream,

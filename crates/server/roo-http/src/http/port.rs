@@ -34,6 +34,9 @@ pub enum PortError {
     /// The port for `roo join` can't be used.
     #[error("cannot listen on {0} for `roo join`: {1}; choose another pki.joinPort")]
     Join(SocketAddr, io::Error),
+    /// The port for the API can't be used.
+    #[error("cannot listen on {0} for the API: {1}; choose another admin.api.securePort")]
+    Api(SocketAddr, io::Error),
     /// Any other OS error, such as a failure to start a thread.
     #[error("cannot start the admin server: {0}")]
     System(#[from] io::Error),
@@ -101,6 +104,28 @@ pub(super) fn open_join(
             ..AdminConfig::default()
         },
     )))
+}
+
+/// Binds the port that only has the API, and returns it with its HTTP and TLS settings.
+pub(super) fn open_api(
+    config: &ServerConfig,
+) -> Result<Option<(TcpListener, AdminConfig)>, PortError> {
+    let tls = &config.client_tls;
+    let (Some(port), Some(secure), Some(certificates)) = (
+        config.admin.api_secure_port,
+        tls.secure_address,
+        &tls.certificates,
+    ) else {
+        return Ok(None);
+    };
+    let address = SocketAddr::new(secure.ip(), port);
+    let listener = listen(address).map_err(|error| PortError::Api(address, error))?;
+    let settings = AdminConfig {
+        certificates: Some(Arc::clone(certificates)),
+        force_https: true,
+        ..config.admin.clone()
+    };
+    Ok(Some((listener, settings)))
 }
 
 /// Binds the admin port; `None` if the admin server is off.

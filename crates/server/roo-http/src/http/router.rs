@@ -30,6 +30,11 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
     if state.pages == RouteSet::Join {
         return super::join::router(state);
     }
+    let api = || api::rest(state).route_layer(guard(Exemption::AllowedOrigins));
+    if state.pages == RouteSet::Api {
+        return api()
+            .fallback(async || error_page(StatusCode::NOT_FOUND, "The API is below /v1/."));
+    }
     if state.pages == RouteSet::Console {
         return console();
     }
@@ -61,7 +66,7 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
         .merge(monitoring.route_layer(guard(Exemption::AnyHost)))
         .with_state(Arc::clone(state))
         // Compat: C-229 in differences.md: Apache's AdminServer has no REST API for clients.
-        .merge(api::rest(state).route_layer(guard(Exemption::AllowedOrigins)))
+        .merge(api())
         // Compat: C-222 in differences.md: Apache's AdminServer has no web console.
         .merge(console())
 }
@@ -103,7 +108,7 @@ async fn commands(
         Some(name) => state.serve_command(&caller, &name, request).await,
         None if state.config.is_strict => error_page(
             StatusCode::NOT_FOUND,
-            "There is no such page. For the console, run: roo console",
+            "There is no such page. For the console, run: roo console. For the API, set admin.api.securePort.",
         ),
         None => error_page(StatusCode::NOT_FOUND, "There is no such page."),
     }

@@ -24,6 +24,16 @@ pub(super) struct SlowReader<S> {
 /// The use of a connection's certificate in an ensemble of `roo init`; `None` if it was refused.
 pub(super) type LoginCell = Arc<OnceLock<Option<Arc<Login>>>>;
 
+/// Fails if the connection's certificate was refused, or has been revoked since.
+pub(super) fn check_login(login: &LoginCell) -> io::Result<()> {
+    match login.get() {
+        Some(login) if login.as_deref().is_none_or(Login::is_revoked) => {
+            Err(io::ErrorKind::PermissionDenied.into())
+        }
+        _ => Ok(()),
+    }
+}
+
 impl<S> SlowReader<S> {
     pub(super) const fn new(stream: S, timeout: AdaptiveTimeout, login: LoginCell) -> Self {
         Self {
@@ -33,17 +43,6 @@ impl<S> SlowReader<S> {
             deadline: None,
             bytes_written: 0,
         }
-    }
-
-    fn check_login(&self) -> io::Result<()> {
-        if self
-            .login
-            .get()
-            .is_some_and(|it| it.as_deref().is_none_or(Login::is_revoked))
-        {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        Ok(())
     }
 
     /// Accounts for a completed write, or turns a blocked write into an error at the deadline.
@@ -80,7 +79,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for SlowReader<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check_login()?;
+        check_login(&self.login)?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
@@ -91,7 +90,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check_login()?;
+        check_login(&self.login)?;
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.track_write(context, written)
     }
@@ -101,7 +100,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for SlowReader<S> {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check_login()?;
+        check_login(&self.login)?;
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
         self.track_write(context, written)
     }

@@ -32,6 +32,8 @@ pub(super) enum RouteSet {
     Console,
     /// Only what `roo join` needs.
     Join,
+    /// Only the API, for the callers that `secureClientPort` would admit.
+    Api,
 }
 
 /// The state that all request handlers of one port share.
