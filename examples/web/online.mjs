@@ -8,7 +8,12 @@ export function join(server, name, show) {
       waiting.set(++last, { resolve, reject });
       socket.send(JSON.stringify({ id: last, op, ...request }));
     });
-  const list = async () => show((await ask("children", { path: "/online" })).children);
+  // Each page has its own node: the name and a ten-digit number. After a reload, the old page's
+  // node stays until its session times out.
+  const list = async () => {
+    const { children } = await ask("children", { path: "/online" });
+    show([...new Set(children.map((node) => node.slice(0, -10)))]);
+  };
   socket.onopen = () => socket.send(JSON.stringify({ timeout_ms: 10000 }));
   socket.onmessage = async ({ data }) => {
     const message = JSON.parse(data);
@@ -16,7 +21,7 @@ export function join(server, name, show) {
     if (message.session) {
       await ask("create", { path: "/online" }).catch(() => {}); // It may exist.
       await ask("watch", { path: "/online" });
-      await ask("create", { path: `/online/${name}`, mode: "ephemeral" });
+      await ask("create", { path: `/online/${name}`, mode: "ephemeral_sequential" });
       await list();
     } else if (message.event === "children") {
       await list();
