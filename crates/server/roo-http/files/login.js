@@ -18,7 +18,7 @@ function reason(me, hasExpired) {
 export function loginForm(me, hasExpired, onDone) {
   if (me.schemes.length === 0) {
     const text = t(
-      'No users with passwords are configured. Use a client certificate, or open the console on the server itself.',
+      'No users with passwords are configured. Run `roo console` with your credentials, or use a client certificate in this browser.',
     );
     return [h.h1({ tabindex: -1 }, t('This server requires authentication to show nodes')), h.p(text)];
   }

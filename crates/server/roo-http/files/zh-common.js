@@ -68,8 +68,8 @@ export default {
   'Your login has expired. Log in again to continue.': '登录已过期，请重新登录以继续。',
   'This server requires a login to show nodes.': '此服务器要求登录后才能查看节点。',
   'You will see the nodes that this user can read.': '登录后可以查看该用户有权读取的节点。',
-  'No users with passwords are configured. Use a client certificate, or open the console on the server itself.':
-    '没有配置使用密码的用户。请使用客户端证书，或在服务器本机打开控制台。',
+  'No users with passwords are configured. Run `roo console` with your credentials, or use a client certificate in this browser.':
+    '没有配置使用密码的用户。请使用你的凭据运行 `roo console`，或在此浏览器中使用客户端证书。',
   'This server requires authentication to show nodes': '此服务器要求认证后才能查看节点',
   'Authentication scheme': '认证方式',
   'Digest logins accept any password, but only the correct one gives access to the user’s nodes.':
