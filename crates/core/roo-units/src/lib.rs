@@ -1,7 +1,7 @@
 //! Parses and formats durations, sizes, counts and lists for people. Output that must match Apache
 //! ZooKeeper's is formatted elsewhere.
 //!
-//! The parsers are hand-written because `jiff` rejects a number without a unit, and `bytesize`
+//! The parsers are hand-written because `jiff` rejects a number without a unit, which zoo.cfg has, and `bytesize`
 //! reads `1K` as 1000.
 
 #![warn(missing_docs)]
@@ -40,16 +40,22 @@ pub fn parse_scaled(text: &str, units: &[(&str, u64)], default: Option<u64>) -> 
     digits.parse::<i128>().ok()?.checked_mul(factor.into())
 }
 
-/// Parses `500ms`, `10s`, `2m`, `1h` or `7d`. A number without a unit is in milliseconds, as
-/// everywhere in ZooKeeper.
+/// Parses `500ms`, `10s`, `2m`, `1h` or `7d`. Only 0 needs no unit: ZooKeeper's users would expect
+/// milliseconds, and those of shells seconds.
 ///
 /// # Errors
 /// A message with examples.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let ms = parse_scaled(text, &TIME_UNITS, Some(1)).and_then(|ms| ms.try_into().ok());
-    ms.map(Duration::from_millis).ok_or_else(|| {
-        format!("{text:?} is not a valid duration; use a value such as 500ms, 10s, 2m, 1h or 7d")
-    })
+    let ms = parse_scaled(text, &TIME_UNITS, (text == "0").then_some(1));
+    match ms.and_then(|ms| ms.try_into().ok()) {
+        Some(ms) => Ok(Duration::from_millis(ms)),
+        None if text.parse::<u64>().is_ok() => {
+            Err(format!("{text:?} has no unit; write {text}s or {text}ms"))
+        }
+        None => Err(format!(
+            "{text:?} is not a valid duration; use a value such as 500ms, 10s, 2m, 1h or 7d"
+        )),
+    }
 }
 
 /// Parses a size in bytes, optionally with K, M or G (powers of 1024).
@@ -111,11 +117,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_without_a_unit_are_milliseconds() {
-        for (text, ms) in [("1500", 1500), ("10s", 10_000), ("2h", 7_200_000)] {
+    fn durations_need_a_unit() {
+        for (text, ms) in [
+            ("0", 0),
+            ("1500ms", 1500),
+            ("10s", 10_000),
+            ("2h", 7_200_000),
+        ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)));
         }
-        for wrong in ["", "s", "-1s", "1.5s", "10 s", "10y", "99999999999999999d"] {
+        for wrong in [
+            "",
+            "30",
+            "s",
+            "-1s",
+            "1.5s",
+            "10 s",
+            "10y",
+            "99999999999999999d",
+        ] {
             assert!(parse_duration(wrong).is_err(), "{wrong}");
         }
     }

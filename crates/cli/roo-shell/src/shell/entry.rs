@@ -322,7 +322,15 @@ fn shell(mut connect: ConnectArguments, mut json: bool, words: &[String]) -> Opt
             }
             "-r" => "--read-only",
             "-server" => "--server",
-            "-timeout" => "--session-timeout",
+            // As in zkCli, a number is in milliseconds.
+            "-timeout" => match rest.clone().next().map(|it| it.parse()) {
+                Some(Ok(ms)) => {
+                    connect.session_timeout = Some(Duration::from_millis(ms));
+                    rest.next();
+                    continue;
+                }
+                _ => "--session-timeout",
+            },
             "-client-configuration" => "--client-configuration",
             option if option.starts_with('-') => option,
             _ => {

@@ -62,6 +62,8 @@ fn invalid_arguments_are_refused_before_any_change() {
         &["lock", "/a", "--signal", "NONE", "--", "true"],
         &["lock", "/a", "--fencing-env", "A=B", "--", "true"],
         &["lock", "/a", "--timeout", "soon", "--", "true"],
+        &["lock", "/a", "--timeout", "30", "--", "true"],
+        &["ls", "/a", "--session-timeout", "30"],
         &["lock", "/a", "--list", "--", "true"],
         &["elect", "/a"],
         &["elect", "/a", "--again", "--list"],

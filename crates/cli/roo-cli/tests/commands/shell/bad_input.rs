@@ -144,7 +144,11 @@ fn refusals_say_what_is_wrong_and_give_advice() {
             &["delete", "/zookeeper"],
             "roo: cannot delete /zookeeper: this node is reserved for the server",
         ),
-        (&["deleteall", "/"], "0 of 5 nodes were deleted"),
+        (&["deleteall", "/"], "cannot be deleted, so nothing was"),
+        (
+            &["deleteall", "/zookeeper"],
+            "cannot be deleted, so nothing was",
+        ),
         (
             &["mv", "/zookeeper", "/moved"],
             "roo: cannot delete /zookeeper: this node is reserved for the server",
