@@ -1,14 +1,15 @@
 //! `roo counter`: reads, adds to or sets a shared counter that is stored in a node.
 
 use clap::{Args, ValueEnum};
-use roo_client::Client;
 use roo_client::recipes::{Counter, Encoding};
+use roo_client::{Client, ErrorKind};
 use serde_json::json;
 
 use crate::connect::ConnectArguments;
 use crate::failure::{Failure, Result};
 use crate::output::Output;
 use crate::signals::Signals;
+
 #[derive(Args, Debug)]
 pub struct CounterArguments {
     /// Node of the counter
@@ -17,9 +18,9 @@ pub struct CounterArguments {
     #[arg(value_parser = parse, allow_hyphen_values = true)]
     change: Option<Change>,
     /// How the value is stored: `long` as Curator's DistributedAtomicLong, `int` as its SharedCount,
-    /// `decimal` as kazoo's Counter
-    #[arg(long, value_enum, default_value_t = EncodingName::Long)]
-    encoding: EncodingName,
+    /// `decimal` as kazoo's Counter [default: long, if the node cannot be anything else]
+    #[arg(long, value_enum)]
+    encoding: Option<EncodingName>,
     /// Name of this writer, for --change; only one process may use it at a time
     #[arg(long, value_name = "NAME", requires = "change_name")]
     writer: Option<String>,
@@ -82,12 +83,13 @@ pub(super) async fn run(
 
 /// Makes the requested change, if any, and returns the counter's value afterwards.
 async fn apply_change(client: &Client, arguments: &CounterArguments) -> Result<i64> {
-    let encoding = match arguments.encoding {
-        EncodingName::Long => Encoding::Long,
-        EncodingName::Int => Encoding::Int,
-        EncodingName::Decimal => Encoding::Decimal,
-    };
     let path = &arguments.path;
+    let encoding = match arguments.encoding {
+        Some(EncodingName::Long) => Encoding::Long,
+        Some(EncodingName::Int) => Encoding::Int,
+        Some(EncodingName::Decimal) => Encoding::Decimal,
+        None => require_long(client, path).await?,
+    };
     let idempotency_key = arguments
         .writer
         .as_ref()
@@ -110,6 +112,41 @@ async fn apply_change(client: &Client, arguments: &CounterArguments) -> Result<i
     };
     let counter = Counter::with_writer(client, path, encoding, writer);
     Ok(counter.add_once(name, amount).await?)
+}
+
+/// Returns the default encoding, unless the node may have another one.
+async fn require_long(client: &Client, path: &str) -> Result<Encoding> {
+    // A new session's server has everything that was written before the command began.
+    let data = match client.get(path).await {
+        Err(error) if *error.kind() == ErrorKind::NoNode => return Ok(Encoding::Long),
+        node => node?.data,
+    };
+    let Some(problem) = why_not_long(&data) else {
+        return Ok(Encoding::Long);
+    };
+    let path = path.escape_debug();
+    Err(Failure::failed(format!("counter {path}: {problem}")))
+}
+
+/// Why `data` may be something else than a `long`, and what to do. Eight bytes of text are a valid
+/// `long`, but an unlikely one, above 6 * 10^17.
+fn why_not_long(data: &[u8]) -> Option<String> {
+    let is_text = |text: &&str| {
+        text.chars()
+            .all(|c| !c.is_control() || c.is_ascii_whitespace())
+    };
+    let advice = match (data.len(), str::from_utf8(data).ok().filter(is_text)) {
+        (0, _) | (8, None) => return None,
+        (_, Some(text)) if text.parse::<i64>().is_ok() => {
+            format!("it holds the text {text:?}; use --encoding decimal")
+        }
+        (8, Some(text)) => {
+            format!("it holds the text {text:?}; if that is a number, use --encoding long")
+        }
+        (4, None) => "it has 4 bytes; if it is a SharedCount, use --encoding int".to_owned(),
+        (bytes, _) => format!("it has {bytes} bytes; use another node"),
+    };
+    Some(format!("not a counter of 8 bytes: {advice}"))
 }
 
 #[cfg(test)]
