@@ -23,10 +23,7 @@ async fn lead(session: u32) -> Result<()> {
     let client = roo_examples::connect().await?;
     let latch = Latch::new(&client, "/restart/leader", "host-1");
     let leadership = latch.lead().await?;
-    tokio::select! {
-        done = work(&client, session) => done?,
-        lost = leadership.lost() => return Err(lost.into()),
-    }
+    leadership.while_held(work(&client, session)).await??;
     client.close().await
 }
 

@@ -100,7 +100,7 @@ enum Command {
     /// Show the status of an ensemble and each of its servers.
     ///
     /// One address of an ensemble is enough: the other servers are found from there. Without one,
-    /// shows the ensemble of `roo ensemble up` in --dir, or else the server at 127.0.0.1:2181.
+    /// shows the servers that all other commands use, or the ensemble of `roo ensemble up` in --dir.
     Status(Box<ensemble::report::ShortArguments>),
     /// Check that a server is alive, or ready to serve.
     Ping(Box<ping::PingArguments>),

@@ -8,7 +8,6 @@ mod options;
 mod plain_port;
 pub mod report;
 mod screen;
-mod state_file;
 mod supervisor;
 pub(crate) mod survey;
 pub mod temporary;
@@ -23,6 +22,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use roo_credentials::peer_secret::Secret;
 use roo_shell::connect::ConnectArguments;
+use roo_shell::connect::local_ensemble::{self, DEFAULT_DIR, EnsembleDir, Server};
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use rustix::process::Signal;
@@ -30,7 +30,6 @@ use serde_json::json;
 
 use options::{DEFAULT_SERVERS, ServerOptions};
 use report::StatusArguments;
-use state_file::{EnsembleDir, Server};
 
 /// Arguments of `roo ensemble`.
 #[derive(Args, Debug)]
@@ -107,7 +106,7 @@ pub fn run(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let dir = arguments.dir.as_deref();
-    let folder = EnsembleDir::new(dir.unwrap_or(Path::new("ensemble")))?;
+    let folder = EnsembleDir::new(dir.unwrap_or(Path::new(DEFAULT_DIR)))?;
     if global_options.is_given() && !matches!(arguments.command, Command::Status(_)) {
         let text =
             "connection options such as --server do not apply to the servers of roo ensemble up";
@@ -151,10 +150,13 @@ fn print_secret(out: &mut Output) -> Result<()> {
 fn stop(folder: &EnsembleDir, out: &mut Output) -> Result<()> {
     let state = folder.load()?;
 
-    if let Some(runner) = state.runner.filter(|runner| state_file::is_runner(*runner)) {
-        state_file::signal(runner.pid, Signal::TERM)?;
+    if let Some(runner) = state
+        .runner
+        .filter(|runner| local_ensemble::is_runner(*runner))
+    {
+        local_ensemble::signal(runner.pid, Signal::TERM)?;
         wait_until("the servers did not stop in time", || {
-            !state_file::is_runner(runner)
+            !local_ensemble::is_runner(runner)
         })?;
         out.result("stopped", &json!({ "state": "stopped" }))?;
         return Ok(());
@@ -167,7 +169,7 @@ fn stop(folder: &EnsembleDir, out: &mut Output) -> Result<()> {
     }
     for server in &orphans {
         if let Some(process) = server.process {
-            state_file::signal(process.pid, Signal::TERM)?;
+            local_ensemble::signal(process.pid, Signal::TERM)?;
         }
     }
     for server in &orphans {
@@ -186,7 +188,7 @@ fn kill(folder: &EnsembleDir, id: u16, out: &mut Output) -> Result<()> {
     let Some(process) = server.process.filter(|_| folder.is_running(server)) else {
         bail!("server {id} is not running");
     };
-    state_file::signal(process.pid, Signal::KILL)?;
+    local_ensemble::signal(process.pid, Signal::KILL)?;
     wait_until("the server did not exit in time", || {
         !folder.is_running(server)
     })?;
@@ -202,12 +204,14 @@ fn start(folder: &EnsembleDir, id: u16, out: &mut Output) -> Result<()> {
         !folder.is_running(state.server(id)?),
         "server {id} is already running"
     );
-    let runner = state.runner.filter(|runner| state_file::is_runner(*runner));
+    let runner = state
+        .runner
+        .filter(|runner| local_ensemble::is_runner(*runner));
     let runner = runner.context(
         "roo ensemble up is not running in this directory; start it first, it starts all servers",
     )?;
     folder.ask_to_start(id)?;
-    state_file::signal(runner.pid, Signal::USR1)?;
+    local_ensemble::signal(runner.pid, Signal::USR1)?;
     wait_until(
         "the server did not start in time; see the terminal of roo ensemble up",
         || {

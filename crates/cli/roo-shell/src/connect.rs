@@ -11,9 +11,13 @@ use roo_proto::feature::MissingFeature;
 use roo_units::parse_duration;
 
 use crate::failure::{Exit, Failure, Result};
+use local_ensemble::{DEFAULT_DIR, EnsembleDir, Server};
 pub use security::SecurityArguments;
+pub(crate) use sessions::Sessions;
 
+pub mod local_ensemble;
 mod security;
+mod sessions;
 
 /// The server to use if none is given.
 const DEFAULT_SERVERS: &str = "127.0.0.1:2181";
@@ -25,7 +29,8 @@ const DEFAULT_SERVERS: &str = "127.0.0.1:2181";
 #[command(next_help_heading = "Connection")]
 pub struct ConnectArguments {
     /// Connect string, with an optional chroot: HOST:PORT,HOST:PORT/CHROOT or dns-srv://NAME/CHROOT
-    /// [default: $ROO_SERVERS, this host's server after `roo init`, or 127.0.0.1:2181]
+    /// [default: $ROO_SERVERS, this host's server after `roo init`, those that `roo ensemble up`
+    /// runs in this directory, or 127.0.0.1:2181]
     #[arg(short = 's', long = "server", value_name = "HOSTS")]
     pub server: Option<String>,
     /// Session timeout, as 10s or 500ms [default: 30s]
@@ -88,6 +93,7 @@ impl ConnectArguments {
         }
         env_var("ROO_SERVERS")
             .or_else(|| self.security().server())
+            .or_else(local_servers)
             .unwrap_or_else(|| DEFAULT_SERVERS.to_owned())
     }
 
@@ -182,15 +188,21 @@ impl ConnectArguments {
     /// With [`Exit::NoConnection`] when no server can be reached, with [`Exit::Usage`] when the
     /// connection string is invalid.
     pub async fn connect(&self) -> Result<Client> {
+        let (servers, options) = self.prepare()?;
+        Client::connect(&servers, options)
+            .await
+            .map_err(|error| self.connect_failure(&error, &servers))
+    }
+
+    /// The connection string and the options for a new session.
+    fn prepare(&self) -> Result<(String, Options)> {
         let servers = self.checked_servers()?;
         self.require_feature(&servers)?;
         let mut options = self.options()?;
         if let Some(address) = name_server()? {
             options = options.with_name_server(address);
         }
-        Client::connect(&servers, options)
-            .await
-            .map_err(|error| self.connect_failure(&error, &servers))
+        Ok((servers, options))
     }
 
     /// Refuses `dns-srv://` in a build that can't look up such names.
@@ -245,6 +257,8 @@ impl ConnectArguments {
                     "check the address, and whether the server is running"
                 } else if HostDir::from_environment().is_complete() {
                     "start this host's server, or name another with --server HOST:PORT"
+                } else if local_servers().is_some() {
+                    "see `roo status`, and start stopped servers with `roo ensemble start ID`"
                 } else {
                     "start a server with `roo server`, or name one with --server HOST:PORT"
                 };
@@ -254,6 +268,14 @@ impl ConnectArguments {
         };
         Failure::new(exit, format!("cannot connect to {servers}: {text}"))
     }
+}
+
+/// The servers that `roo ensemble up` runs in the working directory.
+fn local_servers() -> Option<String> {
+    let ensemble = EnsembleDir::new(DEFAULT_DIR.as_ref())
+        .ok()?
+        .load_if_running()?;
+    Some(Vec::from_iter(ensemble.servers.iter().map(Server::address)).join(","))
 }
 
 /// Strips the prefix `ADDRESS: ` from `reason` if that address is the whole connection string,

@@ -2,20 +2,17 @@
 //! around the recipes of `roo-client`, and can run a program while they hold a lock, lead, or are a
 //! member of a group.
 //!
-//! Reading order: `supervisor` runs the program while `session_deadline` watches the session,
-//! `program` starts and stops the program, `watchdog` stops it if `roo` is killed, `crate::signals`
-//! handles the signals that `roo` receives, `contender` is shared by `lock` and `elect`; then
-//! there is one file per command.
+//! Reading order: `job` runs the program under a `watchdog` process, which finds and signals its
+//! `processes`; `contender` is shared by `lock` and `elect`; then there is one file per command.
 
 mod barrier;
 mod contender;
 mod counter;
 mod elect;
 mod group;
+mod job;
 mod lock;
-mod program;
-mod session_deadline;
-mod supervisor;
+mod processes;
 mod wait_for;
 mod watchdog;
 
@@ -24,11 +21,12 @@ use std::time::Duration;
 use clap::Subcommand;
 use roo_client::Client;
 
-use crate::connect::{self, ConnectArguments};
+use crate::connect::{self, ConnectArguments, Sessions};
 use crate::failure::{Exit, Failure, Result};
 use crate::signals::Signals;
+use crate::terminal;
 
-/// How long to wait for the server when releasing a lock or other node, or closing the session.
+/// How long to wait for the server when closing the session, and at least when releasing a lock.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last part of the help of every command that runs a program.
@@ -51,10 +49,11 @@ begins with \"roo:\" and exits with
   128+N  signal N arrived before CMD was run
 Use --failure-code to replace 1, 3, 4 and 124 with a code that CMD does not use.
 
-CMD runs in its own process group, unless standard input is a terminal. INT, TERM, HUP, QUIT, USR1 \
-and USR2 are forwarded to the group. If the session is about to expire, or roo itself is killed, the \
-whole group gets --signal, and KILL after --grace, early enough to be gone when the session \
-expires."
+The job is CMD and every process that it starts, including daemons; roo ends when the last of \
+them has. INT, TERM, HUP, QUIT, USR1 and USR2 are forwarded to all of them. To stop the job, roo \
+sends them --signal, and KILL after --grace. It does that early enough for the job to be gone \
+before the session can expire, even if roo itself is killed or suspended. The job of `roo group` \
+ends with CMD, and is not stopped when its session is lost."
         )
     };
 }
@@ -68,13 +67,13 @@ pub enum Coordination {
     /// get the lock in the order in which they asked. PATH is created if it does not exist. The
     /// lock is compatible with Curator's InterProcessMutex, so Java programs can use it too.
     ///
-    /// A holder that is paused for longer than its session timeout does not know that it has lost
-    /// the lock. If that could do harm, use --fencing-env: it gives CMD a number that is higher for
+    /// If the whole host is paused for longer than the session timeout, CMD outlives the
+    /// lock. If that could do harm, use --fencing-env: it gives CMD a number that is higher for
     /// each new holder, so that the system CMD writes to can reject lower ones.
     #[command(after_help = help!("  roo lock /locks/backup -- /usr/local/bin/backup --full
   roo lock /locks/backup --timeout 0 -- backup || echo 'already running'
   roo lock /locks/ledger --fencing-env TOKEN -- sh -c 'write --token $TOKEN'
-  roo lock /locks/deploy --signal INT --grace 20s -- deploy
+  roo lock /locks/deploy --signal INT --grace 10s -- deploy
   roo lock /locks/deploy --list"))]
     Lock(contender::ContenderArguments),
     /// Run a program while this process is the elected leader.
@@ -117,6 +116,7 @@ Exit codes: 0 done, 1 rejected or out of range, 2 invalid arguments, 3 no server
     /// Join or list a group of processes.
     ///
     /// Creates an ephemeral node NAME below PATH, runs CMD, and deletes the node when CMD ends.
+    /// If the session is lost, CMD keeps running, and is registered again when the servers are back.
     /// Without NAME and CMD, lists the members. Compatible with Curator's GroupMember.
     #[command(after_help = help!("  roo group /services/search \"$HOSTNAME\" --data 10.0.0.1:8080 -- search-server
   roo group /services/search                list the members with their data
@@ -125,14 +125,14 @@ Exit codes: 0 done, 1 rejected or out of range, 2 invalid arguments, 3 no server
     /// Wait until a node exists, has a value, or is deleted.
     ///
     /// Returns immediately if that is already the case. A state that lasts only for a moment can be
-    /// missed.
+    /// missed. Waits for the servers if they are down.
     #[command(after_help = "Examples:
   roo wait-for /app/ready && start-app
   roo wait-for /app/state --value green --timeout 5m || exit 1
   roo wait-for /locks/maintenance --gone
 
 Exit codes: 0 the condition holds, 1 rejected by the server, 2 invalid arguments, 3 no server could be \
-reached, 4 session lost, 124 --timeout expired, 128+N ended by signal N.")]
+reached, 124 --timeout expired, 128+N ended by signal N.")]
     WaitFor(wait_for::WaitForArguments),
     #[command(name = watchdog::NAME, hide = true)]
     Watchdog,
@@ -189,16 +189,20 @@ async fn wait_interruptibly<T, E: Into<Failure>>(
         biased;
         signal = signals.next() => Err(Failure::new(Exit::Signal(signal.code()), "")),
         result = work => result.map_err(Into::into),
-        () = timer => {
-            let waited = timeout.unwrap_or_default();
-            Err(Failure::new(Exit::TimedOut, format!("{label}: timed out after {waited:?}")))
-        }
+        () = timer => Err(timed_out(label, timeout.unwrap_or_default())),
     }
 }
 
-/// Opens a session, unless a signal comes first.
-async fn open_session(arguments: &ConnectArguments, signals: &mut Signals) -> Result<Client> {
-    wait_interruptibly("connect", None, signals, arguments.connect()).await
+fn timed_out(label: &str, timeout: Duration) -> Failure {
+    Failure::new(
+        Exit::TimedOut,
+        format!("{label}: timed out after {timeout:?}"),
+    )
+}
+
+/// Opens the next session of a command that waits for the servers, unless a signal comes first.
+async fn open_session(sessions: &mut Sessions<'_>, signals: &mut Signals) -> Result<Client> {
+    wait_interruptibly("connect", None, signals, sessions.open()).await
 }
 
 /// Opens a session, runs `work` in it, and closes it.
@@ -207,10 +211,26 @@ async fn in_session<T>(
     work: impl AsyncFnOnce(&Client, &mut Signals) -> Result<T>,
 ) -> Result<T> {
     let mut signals = Signals::listen()?;
-    let client = open_session(arguments, &mut signals).await?;
+    let client = wait_interruptibly("connect", None, &mut signals, arguments.connect()).await?;
     let result = work(&client, &mut signals).await;
     close(&client).await;
     result
+}
+
+/// Releases a lock or membership, with a short timeout. If that fails, prints that it's only released
+/// when the session expires.
+async fn release(label: &str, client: &Client, work: impl Future<Output = roo_client::Result<()>>) {
+    // If the server hangs, the client needs some of this time to move to another one.
+    let timeout = CLOSE_TIMEOUT.max(client.session_timeout() / 4);
+    match tokio::time::timeout(timeout, work).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) if error.session_lost() => {}
+        _ => terminal::print_stderr(format_args!(
+            "roo: {label}: no server answers; it will be released when the session expires, in about \
+             {:?}",
+            client.session_timeout()
+        )),
+    }
 }
 
 /// Closes the session, which releases everything that it holds.

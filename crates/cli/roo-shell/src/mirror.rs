@@ -3,8 +3,9 @@
 //! `plan` compares both sides with their contents at the last synchronisation, which `state`
 //! stores. `remote` reads and writes the subtree. `local` reads and writes the directory's files,
 //! and `dir` keeps symbolic links from escaping the directory. `sets` replaces all files of a
-//! directory at once. `step` makes one comparison and the resulting changes, `follow` repeats that
-//! after every change, and `report` prints the results.
+//! directory at once, and `writers` finds those that aren't finished. `step` makes one comparison
+//! and the resulting changes, `follow` repeats that after every change, and `report` prints the
+//! results.
 
 mod dir;
 mod follow;
@@ -15,6 +16,7 @@ mod report;
 mod sets;
 mod state;
 mod step;
+mod writers;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +28,7 @@ use roo_units::parse_duration;
 use crate::connect::{self, ConnectArguments};
 use crate::failure::{Exit, Failure, Result};
 use report::Report;
-use step::{Outcome, SyncStep};
+use step::{Memory, Outcome, SyncStep};
 
 /// Arguments of `roo mirror`.
 #[derive(Args, Debug)]
@@ -43,6 +45,7 @@ enum Command {
     /// hidden files, editors' temporary files (name~, #name#, .tmp, .swp, .swx), and links that
     /// lead out of the directory. All changes are made in one transaction, so readers see either
     /// the old files or the new ones; more than 1 MiB of changes require --not-atomic.
+    /// Waits for a program that is still writing a file to close it.
     ///
     /// Does not overwrite what others have changed in the subtree since the last run: it lists the
     /// conflicts, changes nothing, and exits with 1. DIR/.roo-mirror.json remembers the last state.
@@ -67,8 +70,8 @@ Examples:
     /// With
     /// --plain, the files are ordinary ones and are replaced one after another.
     ///
-    /// Does not overwrite what was changed in the directory since the last run: it lists the
-    /// conflicts, changes nothing, and exits with 1.
+    /// Does not overwrite what was changed in the directory since the last run: it lists those
+    /// files, and exits with 1. With --plain, a conflict also keeps the other files unchanged.
     #[command(
         after_help = "Exit codes: 0 in sync, 1 failed or conflicts, 2 invalid arguments, \
 3 no server could be reached, 4 connection lost.
@@ -86,7 +89,7 @@ Examples:
 /// The options that `push` and `pull` have in common.
 #[derive(Args, Clone, Debug)]
 struct CommonArguments {
-    /// Keep running and copy every change
+    /// Keep running and copy every change; wait for the servers if they are down
     #[arg(long, short)]
     follow: bool,
     /// Propagate deletions to the target; with --force, also delete entries that were never in the
@@ -219,11 +222,14 @@ impl Task {
     async fn run(mut self) -> Result<()> {
         self.check()?;
         let mut report = Report::new(&self.common);
-        let mut client = self.connect.connect().await?;
         if self.common.follow {
-            return follow::run(&self, &mut client, &mut report).await;
+            return follow::run(&self, &mut report).await;
         }
-        let outcome = SyncStep::new(&self, &client).once(&mut report).await?;
+        let client = self.connect.connect().await?;
+        let memory = &mut Memory::default();
+        let outcome = SyncStep::new(&self, &client, memory)
+            .once(&mut report)
+            .await?;
         // The result doesn't depend on whether the session can be closed.
         let _ = client.close().await;
         match outcome {
@@ -232,8 +238,17 @@ impl Task {
                 "{} does not exist; nothing was changed",
                 self.path
             ))),
-            Outcome::Differs(text) => Err(Failure::failed(text)),
+            Outcome::Differs(text) | Outcome::Postponed(text) => Err(Failure::failed(text)),
         }
+    }
+
+    /// Creates the directory of a pull, unless it exists.
+    fn create_target(&self) -> Result<()> {
+        if matches!(self.direction, Direction::Push { .. }) || self.common.dry_run {
+            return Ok(());
+        }
+        let created = std::fs::create_dir_all(&self.dir);
+        created.map_err(|error| local::io_failure("cannot create", &self.dir, &error))
     }
 
     /// Checks the arguments before connecting.
@@ -248,10 +263,7 @@ impl Task {
         if is_push && roo_proto::path::is_under(path, "/zookeeper") {
             return Err(Failure::usage(format!("{path} is reserved for the server")));
         }
-        if !is_push && !self.common.dry_run {
-            let created = std::fs::create_dir_all(&self.dir);
-            created.map_err(|error| local::io_failure("cannot create", &self.dir, &error))?;
-        }
+        self.create_target()?;
         if !self.dir.is_dir() {
             let exit = if self.dir.exists() || is_push {
                 Exit::Usage

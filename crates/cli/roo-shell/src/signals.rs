@@ -4,12 +4,28 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::failure::{Failure, Result};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "u8", try_from = "u8")]
 pub(crate) struct SignalName(pub(crate) Signal);
+
+impl From<SignalName> for u8 {
+    fn from(signal: SignalName) -> Self {
+        signal.code()
+    }
+}
+
+impl TryFrom<u8> for SignalName {
+    type Error = String;
+
+    fn try_from(number: u8) -> Result<Self, String> {
+        parse(&number.to_string())
+    }
+}
 
 const NAMES: &[(&str, Signal)] = &[
     ("HUP", Signal::HUP),
@@ -28,9 +44,14 @@ impl SignalName {
         u8::try_from(self.0.as_raw()).unwrap_or_default()
     }
 
-    /// Whether a terminal sends this signal to all processes in the foreground.
-    pub(super) fn is_from_a_terminal(self) -> bool {
-        matches!(self.0, Signal::INT | Signal::QUIT | Signal::HUP)
+    /// Whether the signal asks a process to end. USR1 and USR2 mean whatever the program wants.
+    pub(super) fn asks_to_end(self) -> bool {
+        self.is_from_the_keyboard() || matches!(self.0, Signal::TERM | Signal::HUP)
+    }
+
+    /// Whether a key on a terminal sends this signal to all processes in the foreground.
+    pub(super) fn is_from_the_keyboard(self) -> bool {
+        matches!(self.0, Signal::INT | Signal::QUIT)
     }
 }
 
@@ -51,7 +72,10 @@ pub(super) fn parse(text: &str) -> Result<SignalName, String> {
 
 /// The signals that this process has received since the value was created.
 #[derive(Debug)]
-pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
+pub(crate) struct Signals {
+    streams: Vec<(Signal, unix::Signal)>,
+    is_asked_to_end: bool,
+}
 
 impl Signals {
     /// Starts listening. Signals that are ignored at startup (`nohup`) stay ignored.
@@ -66,14 +90,23 @@ impl Signals {
                 .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
             streams.push((*signal, stream));
         }
-        Ok(Self(streams))
+        Ok(Self {
+            streams,
+            is_asked_to_end: false,
+        })
+    }
+
+    /// Whether [`Self::next`] has returned a signal that asks this process to end.
+    pub(crate) const fn is_asked_to_end(&self) -> bool {
+        self.is_asked_to_end
     }
 
     /// Waits for the next signal. Cancel-safe.
     pub(crate) async fn next(&mut self) -> SignalName {
         poll_fn(|context| {
-            for (signal, stream) in &mut self.0 {
+            for (signal, stream) in &mut self.streams {
                 if let Poll::Ready(Some(())) = stream.poll_recv(context) {
+                    self.is_asked_to_end |= SignalName(*signal).asks_to_end();
                     return Poll::Ready(SignalName(*signal));
                 }
             }

@@ -19,6 +19,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::event::Watcher;
 use crate::hosts::Hosts;
 use crate::hub::{self, Command, Hub, Outcome, PendingCall, Shared};
+use crate::lease::SessionLease;
 use crate::options::{Credentials, Options};
 use crate::session::watches::Unwatching;
 use crate::session::{Call, CallId, Event, Failure, NewWatch, OnLoss, Reply, WatcherId};
@@ -219,6 +220,11 @@ impl Client {
             subscribers.push(sender);
         }
         SessionEvents(receiver)
+    }
+
+    /// Starts to keep track of the time until which the session surely lives.
+    pub fn session_lease(&self) -> SessionLease {
+        SessionLease::new(&self.shared)
     }
 
     /// The server the client is connected to.

@@ -93,6 +93,7 @@ pub(crate) fn spawn(hosts: Hosts, options: Options, hub: Hub, opener: Option<Ope
     let mut effects = Vec::new();
     let driver = Driver {
         hosts: Arc::new(hosts),
+        started_at: hub.start_clock().into(),
         hub,
         lookup: Lookup {
             // Short enough to report a failed lookup before the first connection is given up.
@@ -110,7 +111,6 @@ pub(crate) fn spawn(hosts: Hosts, options: Options, hub: Hub, opener: Option<Ope
         reply_bytes_max: options.max_reply_bytes,
         session: Session::new(options, seed, Time(0), &mut effects),
         effects,
-        started_at: Instant::now(),
         tasks: JoinSet::new(),
         attempts: HashMap::new(),
         expected_requests: 0,

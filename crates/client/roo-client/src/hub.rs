@@ -8,8 +8,9 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use foldhash::fast::FixedState;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -19,6 +20,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::event::{EventMemory, WatchEnd, WatchEvent, Watcher};
 use crate::options::Options;
+use crate::session::lease::LeaseStatus;
 use crate::session::{CallId, Event, Failure, Notice, Reply, Status, WatcherId};
 use crate::state::SessionState;
 
@@ -88,6 +90,8 @@ pub(crate) struct SharedState {
     /// event doesn't guarantee this, since its transaction may have more events.
     pub(crate) last_reply_zxid: AtomicI64,
     pub(crate) subscribers: Mutex<Vec<mpsc::Sender<SessionState>>>,
+    /// The moment at which the session's clock showed zero. A simulation doesn't set it.
+    pub(crate) started_at: OnceLock<Instant>,
 }
 
 /// Futures that are polled along with the commands.
@@ -125,6 +129,7 @@ pub(crate) fn create_pair(options: &Options) -> (Shared, Hub) {
         timeout: options.session_timeout,
         server: None,
         end: None,
+        lease: LeaseStatus::default(),
     });
     let state = Arc::new(SharedState {
         next_id: AtomicU64::new(1),
@@ -132,6 +137,7 @@ pub(crate) fn create_pair(options: &Options) -> (Shared, Hub) {
         last_zxid: AtomicI64::new(0),
         last_reply_zxid: AtomicI64::new(0),
         subscribers: Mutex::default(),
+        started_at: OnceLock::new(),
     });
     let shared = Shared {
         weak: WeakCommands(sender.downgrade()),
@@ -155,6 +161,11 @@ pub(crate) fn create_pair(options: &Options) -> (Shared, Hub) {
 }
 
 impl Hub {
+    /// Starts the session's clock, and returns the moment at which it shows zero.
+    pub(crate) fn start_clock(&self) -> Instant {
+        *self.state.started_at.get_or_init(Instant::now)
+    }
+
     /// Returns the next event for the session. After the last client is dropped, this is a final
     /// [`Event::Close`].
     pub async fn next(&mut self) -> Event {

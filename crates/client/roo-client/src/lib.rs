@@ -31,8 +31,9 @@
 //! - When the connection is lost, the client reconnects to another server on its own. The session
 //!   continues if that happens before it times out. Reads wait and are repeated. A write that was
 //!   in flight fails, and [`Error::outcome_unknown`] says whether it may have taken effect.
-//!   [`Client::session_events`] reports lost connections: a lock holder should stop relying on its
-//!   lock at [`SessionState::Disconnected`], and must at [`SessionState::Expired`].
+//!   [`Client::session_events`] reports lost connections.
+//! - A lock ends with its session. Run the work that needs it with
+//!   [`recipes::LockGuard::while_held`], which stops the work before the session can expire.
 //! - Watches are futures ([`OneshotWatch`]) and streams ([`WatchStream`]). Both survive reconnects. A
 //!   stream reports a reconnect as [`EventKind::Gap`], because only RooKeeper replays the changes
 //!   made in the meantime, and only recent ones. A [`feed`] reports every change exactly once, or
@@ -86,6 +87,7 @@
 // - `session`: the state machine that makes all decisions but does no I/O
 // - `hub`: the `Hub` between callers and that state machine
 // - `watch`: `OneshotWatch` and `WatchStream`
+// - `lease`: `SessionLease`, the time until which the session surely lives
 // - `driver`: sockets and timers on tokio
 // - `client`: `Client` and its operations
 // - `feed`: every change in a subtree, with its data
@@ -111,6 +113,7 @@ mod hub;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub mod internals;
+mod lease;
 mod login;
 mod multi;
 mod options;
@@ -138,6 +141,7 @@ pub use driver::{Duplex, four_letter_word};
 pub use error::{Error, ErrorKind, Result};
 pub use event::{EventKind, WatchEnd, WatchEvent, WatchKind, WatchMode};
 
+pub use lease::SessionLease;
 pub use login::Login;
 pub use multi::{Multi, MultiRead, OpResult, ReadResult};
 pub use options::{Backoff, Credentials, Options};

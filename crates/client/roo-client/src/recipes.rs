@@ -25,6 +25,8 @@
 //!   so is everything held in it, and calls fail with [`crate::Error::session_lost`]. Connect a new
 //!   client then.
 //! - *Disconnection* alone loses nothing. Calls continue after the client has reconnected.
+//! - *Holders* of a lock, a semaphore's lease or a leadership run their work with
+//!   [`LockGuard::while_held`], which stops it before another process can take over.
 //! - *Lost replies* are handled: the recipe finds out whether the write took effect, and never
 //!   applies it twice.
 //! - *Dropping* a future cancels the operation and cleans up, even if the request was already sent.
@@ -53,7 +55,7 @@ pub use barrier::{Barrier, DoubleBarrier, Entered};
 pub use config_cache::{CacheLimits, Change, ChangeKind, ConfigCache, Tree};
 pub use config_watcher::ConfigWatcher;
 pub use counter::{Counter, Encoding};
-pub use election::{Candidate, InDoubt, Latch, LeadershipOutcome};
+pub use election::{Candidate, Latch, LeadershipOutcome};
 pub use ids::Ids;
 pub use lock::{Lock, LockGuard};
 pub use membership::{Group, Member, Membership};

@@ -32,6 +32,7 @@ use crate::state::SessionState;
 use connecting::Connecting;
 use duplicates::LastEvents;
 use extensions::Extensions;
+use lease::{Lease, LeaseStatus};
 use login::LoginSent;
 use sent::{Auth, Sent};
 use watches::Watches;
@@ -42,6 +43,7 @@ mod connecting;
 mod duplicates;
 mod extensions;
 mod failures;
+pub mod lease;
 mod login;
 mod replies;
 mod requests;
@@ -162,6 +164,10 @@ pub enum Event {
     Cancel(CallId),
     /// The receiver of these watch events is gone.
     Unwatch(WatcherId),
+    /// A caller needs renewals of the session's lease from now on.
+    LeaseNeeded,
+    /// A caller that has sent [`Event::LeaseNeeded`] no longer needs renewals.
+    LeaseDropped,
     /// End the session.
     Close {
         /// The call to complete when the session has ended.
@@ -349,6 +355,8 @@ pub struct Status {
     pub server: Option<SocketAddr>,
     /// Why the session ended, in a final state.
     pub end: Option<ErrorKind>,
+    /// Until when the session surely lives.
+    pub lease: LeaseStatus,
 }
 
 /// The state machine of a session.
@@ -385,7 +393,7 @@ pub struct Session {
     /// Buffer for outgoing frames.
     frames: BytesMut,
     last_received: Time,
-    last_sent: Time,
+    lease: Lease,
     /// While connected to a read-only server: when to ask another server whether it has a quorum.
     next_probe: Option<Time>,
     probe: Option<(LinkId, SocketAddr)>,
@@ -444,6 +452,7 @@ impl Session {
             timeout: options.session_timeout,
             server: None,
             end: None,
+            lease: LeaseStatus::default(),
         };
         let auths = options.auth.iter();
         let auths = auths.map(|(scheme, data)| Auth::new(scheme, Secret(data.clone()), None));
@@ -469,7 +478,7 @@ impl Session {
             deadlines: VecDeque::new(),
             frames: BytesMut::new(),
             last_received: now,
-            last_sent: now,
+            lease: Lease::default(),
             next_probe: None,
             probe: None,
             login_sent: None,
@@ -497,7 +506,7 @@ impl Session {
             } => {
                 self.on_resolved(now, endpoints, failures, effects);
             }
-            Event::LinkOpened { link } => self.on_link_opened(now, link, effects),
+            Event::LinkOpened { link } => self.on_link_opened(link, effects),
             Event::LinkClosed { link, why } => self.on_link_closed(now, link, &why, effects),
             Event::LinkRejected { link, why } => self.on_link_rejected(now, link, why, effects),
             Event::LoginStepped { link, step } => self.on_login_step(now, link, step, effects),
@@ -509,10 +518,12 @@ impl Session {
             Event::Probed { probe, read_write } => self.on_probed(now, probe, read_write, effects),
             Event::Submit(call) => self.on_submit(now, call, effects),
             Event::Authenticate { call, scheme, data } => {
-                self.on_authenticate(now, call, &scheme, data, effects);
+                self.on_authenticate(call, &scheme, data, effects);
             }
             Event::Cancel(call) => self.on_cancel(call, effects),
-            Event::Unwatch(watcher) => self.on_unwatch(now, watcher, effects),
+            Event::Unwatch(watcher) => self.on_unwatch(watcher, effects),
+            Event::LeaseNeeded => self.on_lease_needed(),
+            Event::LeaseDropped => self.on_lease_dropped(),
             Event::Close { call } => self.on_close(now, call, effects),
             Event::Leave => self.end(SessionState::Closed, ErrorKind::Closed, effects),
             Event::DeadlineReached => {}
@@ -539,13 +550,14 @@ impl Session {
             | Phase::LoggingIn { until, .. } => consider(Some(until)),
             Phase::Connected { .. } => {
                 consider(Some(self.read_deadline()));
-                consider(Some(self.ping_deadline()));
+                consider(Some(self.ping_or_renewal_deadline()));
                 consider(self.next_probe);
             }
         }
         if !matches!(self.phase, Phase::Connected { .. }) {
             consider(self.expiry_deadline());
         }
+        consider(self.lease_deadline());
         consider(self.deadlines.front().map(|(until, _)| *until));
         consider(self.closing.as_ref().map(|closing| closing.until));
         next
@@ -554,6 +566,7 @@ impl Session {
     /// Handles everything that is due.
     fn handle_deadlines(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.expire_calls(now, effects);
+        self.expire_lease(now, effects);
         if self.closing.as_ref().is_some_and(|c| c.until <= now) {
             self.end(SessionState::Closed, ErrorKind::Closed, effects);
         }
@@ -576,7 +589,7 @@ impl Session {
                 if self.read_deadline() <= now {
                     self.drop_connection(now, link, effects);
                 } else {
-                    self.ping_if_idle(now, link, effects);
+                    self.ping_and_renew(now, effects);
                     self.probe_if_due(now, effects);
                 }
             }

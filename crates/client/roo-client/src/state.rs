@@ -16,7 +16,8 @@ pub enum SessionState {
     /// The client is connected to a server without a quorum, which only serves reads.
     ConnectedReadOnly,
     /// The connection was lost, and the client is looking for another server. The session may
-    /// expire in the meantime, or may already have: don't rely on locks in this state.
+    /// expire in the meantime, or may already have; a [`crate::SessionLease`] knows until when
+    /// it surely lives.
     Disconnected,
     /// Authentication failed. Final.
     AuthFailed,

@@ -581,6 +581,25 @@ fn skip_write(op: i32, r: &mut Reader<'_>) -> RequestResult<()> {
     Ok(())
 }
 
+/// The write with which `roo-client` renews a session's lease. It changes nothing: it only checks
+/// a node that every server has.
+#[must_use]
+pub fn renewal() -> Request<'static> {
+    Request::Multi(alloc::vec![MultiOp::Check {
+        path: "/zookeeper".into(),
+        version: -1,
+    }])
+}
+
+/// Whether a request is a [`renewal`].
+#[must_use]
+pub fn is_renewal(op: i32, body: &[u8]) -> bool {
+    const BODY_BYTES: usize = 36;
+    op == op_code::MULTI
+        && body.len() == BODY_BYTES
+        && decode(op, body, BODY_BYTES).is_ok_and(|request| request == renewal())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

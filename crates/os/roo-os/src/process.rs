@@ -5,11 +5,12 @@ mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
 
+use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -68,6 +69,54 @@ pub fn all() -> Vec<u32> {
     system::all()
 }
 
+/// A process that this one has started, directly or through others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Descendant {
+    /// Its process id.
+    pub pid: u32,
+    /// The id of its process group.
+    pub group: u32,
+}
+
+/// The descendants of this process, including zombies, except for the processes in `excluded` and
+/// their descendants. Processes that start meanwhile may be missing.
+#[must_use]
+pub fn descendants(excluded: &[u32]) -> Vec<Descendant> {
+    let mut children = HashMap::<u32, Vec<Descendant>>::new();
+    for (parent, child) in system::all_with_parents() {
+        if !excluded.contains(&child.pid) {
+            children.entry(parent).or_default().push(child);
+        }
+    }
+    let mut found = children.remove(&std::process::id()).unwrap_or_default();
+    let mut next = 0;
+    while let Some(parent) = found.get(next) {
+        found.extend(children.remove(&parent.pid).unwrap_or_default());
+        next += 1;
+    }
+    found
+}
+
+/// The id of this process's group, as [`descendants`] reports groups.
+#[must_use]
+pub fn own_group() -> Option<u32> {
+    system::own_group()
+}
+
+/// Whether this process leads its session, and so is the only one to get HUP from a terminal that
+/// hangs up.
+#[must_use]
+pub fn leads_session() -> bool {
+    system::leads_session()
+}
+
+/// Makes this process the new parent of each descendant whose parent ends (a *subreaper*), so that
+/// daemons remain its descendants. Returns whether [`descendants`] then finds them all, which it
+/// never does on macOS or without /proc.
+pub fn adopt_orphans() -> bool {
+    system::adopt_orphans()
+}
+
 /// The command line of a process; empty if it's unknown.
 #[must_use]
 pub fn arguments(pid: u32) -> Vec<OsString> {
@@ -123,6 +172,13 @@ pub fn restore_name() {
 #[must_use]
 pub fn open_files() -> usize {
     std::fs::read_dir(system::DESCRIPTORS).map_or(0, Iterator::count)
+}
+
+/// Those files that a process has open for writing, and whose canonical paths `is_wanted` accepts.
+/// This only sees the processes that this user may inspect, and none on macOS.
+#[must_use]
+pub fn open_for_writing(is_wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+    system::open_for_writing(&is_wanted)
 }
 
 /// Lets this process open as many files as the system permits. Each connection needs a descriptor,
@@ -197,7 +253,7 @@ mod tests {
         let pid = child.id();
         assert!(all().contains(&pid));
         assert_eq!(arguments(pid)[1..], line);
-        let real = |path: &std::path::Path| path.canonicalize().unwrap();
+        let real = |path: &Path| path.canonicalize().unwrap();
         assert_eq!(real(&working_directory(pid).unwrap()), real(dir.path()));
         let state = || status(pid).map(|status| status.state);
         assert_eq!(state(), Some(State::Running));

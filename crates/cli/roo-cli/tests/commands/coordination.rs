@@ -2,7 +2,10 @@
 
 mod bad_input;
 mod groups;
+#[cfg(target_os = "linux")]
+mod jobs;
 mod locks;
+mod outages;
 mod waiting;
 
 use crate::support::Fixture;

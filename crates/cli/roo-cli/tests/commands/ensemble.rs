@@ -41,6 +41,24 @@ fn a_new_ensemble_gets_the_given_ports_and_settings() {
 }
 
 #[test]
+fn all_commands_use_the_ensemble_of_the_working_directory_while_it_runs() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path().join("ensemble");
+    let mut ensemble = Ensemble::start(&dir);
+    let first = ensemble.hosts.split(',').next().unwrap().to_owned();
+    let run = |line| Output::of(roo().current_dir(&home).args(args(line)));
+    ensemble.roo(&["kill", "1"]).assert_code(0);
+    run("create /a").assert_code(0);
+    run("status").assert_out(&first);
+    ensemble.roo(&["stop"]).assert_code(0);
+    ensemble.ended();
+    // Whether a server runs at the default address depends on the machine.
+    let stopped = run("status");
+    assert!(!stopped.assert_out("127.0.0.1:2181").out.contains(&first));
+    run("status --dir ensemble").assert_out("no server is running");
+}
+
+#[test]
 fn another_server_leads_when_asked() {
     let dir = tempfile::tempdir().unwrap();
     let ensemble = Ensemble::start(dir.path());

@@ -1,6 +1,8 @@
 //! Tests for `roo mirror`.
 
 mod bad_input;
+#[cfg(target_os = "linux")]
+mod everyday;
 mod failing_leader;
 mod live;
 mod once;

@@ -170,8 +170,9 @@ impl From<&std::process::Output> for Output {
 /// A running process. Dropping it kills the process, and shows its last output if the test fails.
 pub(crate) struct Background {
     child: Process,
-    lines: Receiver<String>,
-    errors: Receiver<String>,
+    // Locked so that threads can share a fixture, which contains its server's process.
+    lines: Mutex<Receiver<String>>,
+    errors: Mutex<Receiver<String>>,
     name: String,
     /// All lines of stdout and stderr so far.
     log: Arc<Mutex<String>>,
@@ -180,8 +181,12 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    pub(crate) fn start(mut command: Command) -> Self {
-        command.stdin(Stdio::piped());
+    pub(crate) fn start(command: Command) -> Self {
+        Self::start_with_input(command, Stdio::piped())
+    }
+
+    pub(crate) fn start_with_input(mut command: Command, stdin: Stdio) -> Self {
+        command.stdin(stdin);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = Process::spawn(&mut command).unwrap();
         let (line, lines) = mpsc::channel();
@@ -192,8 +197,8 @@ impl Background {
         Self {
             stdin: child.stdin.take(),
             child,
-            lines,
-            errors,
+            lines: Mutex::new(lines),
+            errors: Mutex::new(errors),
             name: format!("{:?}", Vec::from_iter(command.get_args())),
             log,
         }
@@ -206,7 +211,7 @@ impl Background {
 
     /// Like [`Background::line`]; `None` if there are no more.
     pub(crate) fn next_line(&self) -> Option<String> {
-        self.lines.recv_timeout(WAIT_TIMEOUT).ok()
+        self.lines.lock().unwrap().recv_timeout(WAIT_TIMEOUT).ok()
     }
 
     /// The process id.
@@ -216,12 +221,12 @@ impl Background {
 
     /// Waits for a line of stdout that begins with `what`.
     pub(crate) fn await_out(&self, what: &str) -> String {
-        await_line(&self.lines, what)
+        await_line(&self.lines.lock().unwrap(), what)
     }
 
     /// Waits for a line of stderr that begins with `what`.
     pub(crate) fn await_err(&self, what: &str) -> String {
-        await_line(&self.errors, what)
+        await_line(&self.errors.lock().unwrap(), what)
     }
 
     /// Waits until the process has written this text. Its lines remain unread.
@@ -231,7 +236,7 @@ impl Background {
 
     /// Checks that all processes writing to stdout have ended, and that these were the last lines.
     pub(crate) fn output_ends(&self, last: &[&str]) {
-        assert_eq!(remaining(&self.lines), last);
+        assert_eq!(remaining(&self.lines.lock().unwrap()), last);
     }
 
     /// Sends a signal to the process, but not to its children.
@@ -242,7 +247,8 @@ impl Background {
     /// Waits until the process ends by itself. Returns the unread output and the exit code.
     pub(crate) fn ended(mut self) -> Output {
         // The output only ends when all processes that have it open have ended.
-        let [err, out] = [&self.errors, &self.lines].map(|lines| remaining(lines).join("\n"));
+        let [err, out] =
+            [&self.errors, &self.lines].map(|lines| remaining(&lines.lock().unwrap()).join("\n"));
         let code = self.child.wait().unwrap().code();
         Output { out, err, code }
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use roo_credentials::host_dir::HostDir;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::{Exit, Failure, exit_with};
 use roo_shell::output::Output;
@@ -15,8 +14,8 @@ use roo_status::health::EnsembleHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::plain_port::PlainPort;
-use super::state_file::{self, EnsembleDir};
 use super::{survey, view};
+use roo_shell::connect::local_ensemble::{self, DEFAULT_DIR, EnsembleDir};
 
 /// How often `--watch` updates.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,10 +87,10 @@ pub(super) fn run(
     arguments: StatusArguments,
     global_options: &ConnectArguments,
 ) -> Result<(), Failure> {
-    let folder = EnsembleDir::new(dir.unwrap_or(Path::new("ensemble")))?;
+    let folder = EnsembleDir::new(dir.unwrap_or(Path::new(DEFAULT_DIR)))?;
     let mut connect = arguments.connect.merge(global_options);
     connect.server = connect.server.or(arguments.servers);
-    let target = match local_ensemble(&folder, dir.is_some(), &connect)? {
+    let target = match named_ensemble(&folder, dir.is_some(), &connect)? {
         Some(state) => Target::Folder(folder, state),
         None => Target::Servers(Box::new(connect.clone())),
     };
@@ -111,7 +110,7 @@ pub(super) fn run(
 /// What to show the status of.
 enum Target {
     /// The servers of `roo ensemble up`.
-    Folder(EnsembleDir, state_file::Ensemble),
+    Folder(EnsembleDir, local_ensemble::Ensemble),
     Servers(Box<ConnectArguments>),
 }
 
@@ -129,35 +128,23 @@ impl Target {
     }
 }
 
-/// Returns the state file of `roo ensemble up` if the user means that local ensemble, or `None` if
-/// the options name other servers.
-fn local_ensemble(
+/// Returns the state file of `roo ensemble up` if the user means that ensemble: with `--dir`, or
+/// because it has the servers that any other command would use. The file also lists stopped servers.
+fn named_ensemble(
     folder: &EnsembleDir,
     has_dir_option: bool,
     connect: &ConnectArguments,
-) -> Result<Option<state_file::Ensemble>> {
-    let state = match folder.load_if_present() {
-        // Without --dir, this directory may have nothing to do with an ensemble.
-        Err(_) if !has_dir_option => None,
-        Ok(None) if has_dir_option => Some(folder.load()?),
-        found => found?,
+) -> Result<Option<local_ensemble::Ensemble>> {
+    let state = match has_dir_option {
+        true => Some(folder.load()?),
+        false => folder.load_if_running(),
     };
-    let asks_for_folder = match &connect.server {
-        Some(_) => false,
-        // On a host of `roo init`, all other commands use that host's ensemble.
-        None => {
-            has_dir_option
-                || !(connect.specifies_servers() || HostDir::from_environment().is_complete())
-        }
-    };
-    // The state file also lists stopped servers, so prefer it if it contains all given servers.
     Ok(state.filter(|state| {
-        let is_local = |address: &String| {
-            let mut local = state.servers.iter().map(survey::address);
-            local.any(|local| local == *address)
-        };
-        let given = connect.addresses();
-        asks_for_folder || given.is_ok_and(|given| given.iter().all(is_local))
+        let is_local = |address: &String| state.servers.iter().any(|it| it.address() == *address);
+        (has_dir_option && connect.server.is_none())
+            || connect
+                .addresses()
+                .is_ok_and(|given| given.iter().all(is_local))
     }))
 }
 

@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use rustix::process::Signal;
 
-use super::state_file;
+use roo_shell::connect::local_ensemble;
 
 /// The processes of the servers, by server id.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Supervisor {
     pub(super) fn signal(&self, id: u16, signal: Signal) -> Result<()> {
         let child = self.children.get(&id);
         child.map_or(Ok(()), |it| {
-            state_file::signal(it.id().cast_signed(), signal)
+            local_ensemble::signal(it.id().cast_signed(), signal)
         })
     }
 

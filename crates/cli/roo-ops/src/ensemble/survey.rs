@@ -14,21 +14,21 @@ use roo_status::status::Role;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::state_file::{self, EnsembleDir, Server};
 use crate::servers::{
     FourLetterClient, NamedServer, REPLY_TIMEOUT, from_options, members, read_ensemble_config,
 };
+use roo_shell::connect::local_ensemble::{self, EnsembleDir, Server};
 
 /// Queries every server that `roo ensemble up` has recorded in its state file.
 pub(super) async fn query_local_ensemble(
     folder: &EnsembleDir,
-    state: &state_file::Ensemble,
+    state: &local_ensemble::Ensemble,
 ) -> EnsembleHealth {
     let four_letter = FourLetterClient::plain();
     let reports = state.servers.iter().map(async |server: &Server| {
         let target = NamedServer {
             name: server.id.to_string(),
-            address: address(server),
+            address: server.address(),
         };
         let mut report = query_server(target, &four_letter).await;
         if !folder.is_running(server) {
@@ -45,11 +45,6 @@ pub(super) async fn query_local_ensemble(
     });
     let reports = refresh_reports(join_all(reports).await, &four_letter).await;
     check(reports, ProbeScope::All)
-}
-
-/// The client address of a server of `roo ensemble up`.
-pub(super) fn address(server: &Server) -> String {
-    format!("127.0.0.1:{}", server.client_port)
 }
 
 /// Queries the given servers, and all other members of their ensemble.

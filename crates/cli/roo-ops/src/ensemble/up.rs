@@ -21,10 +21,10 @@ use signal_hook::iterator::Signals;
 
 use super::options::{DEFAULT_SERVERS, ServerOptions, port_of};
 use super::screen::Screen;
-use super::state_file::{self, Ensemble, EnsembleDir, Server};
 use super::supervisor::{Supervisor, server_command, share_secret};
 use super::{START_STOP_TIMEOUT, survey, view};
 use crate::cert;
+use roo_shell::connect::local_ensemble::{self, Ensemble, EnsembleDir, Server};
 
 /// The first client port to try: ZooKeeper's default.
 const CLIENT_PORT: u16 = 2181;
@@ -64,7 +64,7 @@ pub(super) fn run(
     share_secret(&Vec::from_iter(dirs))?;
     let (events, inbox) = mpsc::sync_channel(EVENT_QUEUE_CAPACITY);
     watch_signals(events.clone())?;
-    state.runner = state_file::process(std::process::id());
+    state.runner = local_ensemble::process(std::process::id());
     folder.save(&state)?;
     let screen = Screen::new(out.is_json(), state.servers.iter().map(|it| it.id));
     let mut runner = Runner {
@@ -100,7 +100,10 @@ fn prepare(
         }
         return assign_ports(servers, options);
     };
-    if let Some(runner) = state.runner.filter(|runner| state_file::is_runner(*runner)) {
+    if let Some(runner) = state
+        .runner
+        .filter(|runner| local_ensemble::is_runner(*runner))
+    {
         bail!(
             "this ensemble is already running (process {}); see roo status, or stop it with roo ensemble stop",
             runner.pid
@@ -310,7 +313,7 @@ impl Runner<'_> {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let child = self.supervisor.start(id, &mut command)?;
-        let process = state_file::process(child.id());
+        let process = local_ensemble::process(child.id());
         let (output, errors) = (child.stdout.take(), child.stderr.take());
         self.forward_output(id, output)?;
         self.forward_output(id, errors)?;

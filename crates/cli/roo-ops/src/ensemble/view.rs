@@ -3,7 +3,7 @@
 use roo_shell::terminal;
 use roo_status::health::{EnsembleHealth, Lag, ServerReport, Verdict, epoch, verdict};
 use roo_status::probe::is_recovering;
-use roo_status::status::{Product, Role, ServerStatus};
+use roo_status::status::{Peer, Product, Role, ServerStatus};
 use roo_status::waiting::RECOVER_ADVICE;
 use roo_units::{duration, size};
 use serde_json::{Value, json};
@@ -20,13 +20,21 @@ pub(crate) fn text(status: &EnsembleHealth) -> String {
     out
 }
 
-/// Whether no server has a leader, and one of ours can't reach another server.
+/// Whether no server has a leader, and none of ours reaches enough voters to elect one. In an
+/// ordinary election, the failed leader is missing too, but the others need no help.
 fn awaits_missing_servers(status: &EnsembleHealth) -> bool {
     let mut servers = status.servers.iter().filter_map(ServerReport::probed);
-    let members = servers.clone().filter_map(|it| it.ensemble_status());
-    members
-        .flat_map(|it| &it.peers)
-        .any(|it| it.is_reachable == Some(false))
+    let members = Vec::from_iter(servers.clone().filter_map(|it| it.ensemble_status()));
+    let lacks_quorum = |peers: &[Peer]| {
+        let missing = peers.iter().filter(|it| it.is_reachable == Some(false));
+        let missing = Vec::from_iter(missing.filter_map(|it| it.id));
+        status.ensemble.as_ref().is_some_and(|ensemble| {
+            let present = ensemble.voters().filter(|id| !missing.contains(&id.0));
+            ensemble.tolerated_failures(&present.collect()).is_none()
+        })
+    };
+    !members.is_empty()
+        && members.iter().all(|it| lacks_quorum(&it.peers))
         && servers.all(|it| {
             matches!(it.status.role, Role::Looking | Role::ReadOnly) && !it.status.is_disk_full
         })
@@ -177,9 +185,35 @@ mod tests {
     use roo_proto::ids::Zxid;
     use roo_status::health::{ProbeScope, check};
     use roo_status::probe::ProbeErrorKind;
-    use roo_status::status::Disk;
+    use roo_status::status::{Disk, EnsembleStatus};
 
     use super::*;
+
+    #[test]
+    fn a_forced_recovery_is_only_suggested_if_no_election_can_succeed() {
+        let advises_recovery = |running: i64| {
+            let missing = (running + 1..=3).map(|id| Peer {
+                id: Some(id),
+                is_reachable: Some(false),
+                ..Peer::default()
+            });
+            let list = "server.1=a:1\nserver.2=b:1\nserver.3=c:1";
+            let status = ServerStatus {
+                role: Role::Looking,
+                ensemble: Some(EnsembleStatus {
+                    servers: Some(list.into()),
+                    peers: missing.collect(),
+                    ..EnsembleStatus::default()
+                }),
+                ..ServerStatus::default()
+            };
+            let report =
+                |id: i64| ServerReport::new(id.to_string(), None, Ok(status.clone().into()));
+            let scope = ProbeScope::Discovered(roo_status::probe::parse_list(list));
+            text(&check((1..=running).map(report).collect(), scope)).contains("roo recover")
+        };
+        assert_eq!([1, 2].map(advises_recovery), [true, false]);
+    }
 
     #[test]
     fn the_table_shows_roles_and_lag_below_the_verdict() {

@@ -8,8 +8,7 @@ use roo_client::Client;
 use roo_client::recipes::{DoubleBarrier, Lost};
 use roo_units::parse_duration;
 
-use super::program::{self, ProgramArguments};
-use super::supervisor::Supervisor;
+use super::job::{Job, ProgramArguments, Stop};
 use crate::connect::ConnectArguments;
 use crate::failure::{Result, exit_with};
 use crate::signals::Signals;
@@ -48,25 +47,29 @@ async fn run_in_barrier(
 ) -> Result<()> {
     let path = &arguments.path;
     let label = format!("barrier {}", path.escape_debug());
+    let job = Job::in_session(&label, &arguments.program, client)?;
     let size = usize::try_from(arguments.size).unwrap_or(usize::MAX);
     let barrier = DoubleBarrier::new(client, path, size);
+    // This makes the client ping often enough for the lease to be long when the job begins.
+    drop(client.session_lease());
 
     let entered =
         super::wait_interruptibly(&label, arguments.timeout, signals, barrier.enter()).await?;
     if arguments.program.command.is_empty() {
         return super::wait_interruptibly(&label, None, signals, entered.leave()).await;
     }
-    let supervisor = Supervisor { client, node: path };
-    let (name, lost) = (("barrier", path.as_str()), session_ends(client));
-    let status = supervisor.run_irrevocable(name, &arguments.program, &[], signals, lost);
-    let status = status.await?;
+    // The others count this process as finished when its session ends.
+    let lease = client.session_lease();
+    super::wait_interruptibly(&label, None, signals, lease.confirmed()).await?;
+    let lost = async {
+        lease.expired().await;
+        Stop::Lost(match client.state().is_final() {
+            true => Lost::Session,
+            false => Lost::InDoubt,
+        })
+    };
+    let code = job.run(Some(&lease), lost, signals).await?;
+    drop(lease);
     super::wait_interruptibly(&label, None, signals, entered.leave()).await?;
-    exit_with(program::exit_code(status))
-}
-
-/// Waits until the session ends, which removes this process from the barrier.
-async fn session_ends(client: &Client) -> Lost {
-    let mut events = client.session_events();
-    while !client.state().is_final() && events.next().await.is_some() {}
-    Lost::Session
+    exit_with(code)
 }

@@ -9,9 +9,8 @@ use roo_client::{Client, ErrorKind, Version};
 use roo_units::parse_duration;
 
 use super::contender::{self, ContenderArguments};
-use super::program;
-use super::supervisor::{self, Outcome, Supervisor};
-use crate::connect::ConnectArguments;
+use super::job::{Job, Stop};
+use crate::connect::{ConnectArguments, Sessions};
 use crate::failure::{Exit, Failure, Result, exit_with};
 use crate::output::Output;
 use crate::signals::Signals;
@@ -24,7 +23,8 @@ const REVOKE: &[u8] = b"__REVOKE__";
 pub struct ElectArguments {
     #[command(flatten)]
     pub(super) contender: ContenderArguments,
-    /// Rejoin the election after CMD has ended or the leadership was lost
+    /// Rejoin the election after CMD has ended or the leadership was lost, and wait for the servers
+    /// if they are down
     #[arg(long, conflicts_with_all = ["timeout", "list"])]
     again: bool,
     /// How long to wait before rejoining the election
@@ -43,92 +43,95 @@ pub(super) async fn run(
     if arguments.contender.program.command.is_empty() && !is_query {
         return Err(Failure::usage("elect: no program given; write it after --"));
     }
-    let mut signals = Signals::listen()?;
     let connect = arguments.contender.connect.clone().merge(global_options);
-    let mut client = super::open_session(&connect, &mut signals).await?;
-    if is_query {
-        let result = list_or_revoke(&client, &arguments).await;
-        super::close(&client).await;
-        return result;
+    if arguments.again {
+        return lead_again_and_again(&connect, &arguments).await;
     }
+    let work = async |client: &Client, signals: &mut Signals| match is_query {
+        true => list_or_revoke(client, &arguments).await,
+        false => exit_with(lead_once(client, &arguments.contender, signals).await?),
+    };
+    super::in_session(&connect, work).await
+}
+
+/// Takes part in the election until a signal or a permanent error, in as many sessions as it takes.
+async fn lead_again_and_again(
+    connect: &ConnectArguments,
+    arguments: &ElectArguments,
+) -> Result<()> {
+    let mut signals = Signals::listen()?;
+    let mut sessions = Sessions::new(connect);
     loop {
-        match lead_once(&client, &arguments, &mut signals).await {
-            // The program has ended and `roo` got no signal, so rejoin the election.
-            Ok((_, false)) if arguments.again => {}
-            Ok((code, _)) => {
-                super::close(&client).await;
-                return exit_with(code);
-            }
-            Err(failure) => {
-                super::close(&client).await;
-                if failure.exit != Exit::Lost || !arguments.again {
-                    return Err(failure);
-                }
+        let client = super::open_session(&mut sessions, &mut signals).await?;
+        let result = lead_in_session(&client, arguments, &mut signals).await;
+        super::close(&client).await;
+        match result {
+            Err(failure) if failure.exit == Exit::Lost && !signals.is_asked_to_end() => {
                 terminal::print_stderr(format_args!("roo: {failure}; rejoining the election"));
             }
+            result => return result,
         }
-        let pause = async {
-            tokio::time::sleep(arguments.pause).await;
-            Ok::<_, Failure>(())
-        };
-        let paused = super::wait_interruptibly("elect", None, &mut signals, pause).await;
-        if paused.is_err() {
-            super::close(&client).await;
-        }
-        paused?;
-        while client.state().is_final() {
-            match super::open_session(&connect, &mut signals).await {
-                Ok(next) => client = next,
-                Err(failure) if failure.exit == Exit::NoConnection => {
-                    terminal::print_stderr(format_args!("roo: {failure}; retrying"));
-                }
-                Err(failure) => return Err(failure),
-            }
-        }
+        pause(arguments, &mut signals).await?;
     }
 }
 
-/// Waits for the leadership once and runs the program while leading. Returns its exit code, and
-/// whether `roo` got a signal meanwhile.
-async fn lead_once(
+/// Leads again and again, until `roo` gets a signal or the leadership is lost.
+async fn lead_in_session(
     client: &Client,
     arguments: &ElectArguments,
     signals: &mut Signals,
-) -> Result<(u8, bool)> {
-    let path = &arguments.contender.path;
-    let latch = Latch::new(client, path, &arguments.contender.id);
-    let label = format!("elect {}", path.escape_debug());
-
-    let leadership =
-        super::wait_interruptibly(&label, arguments.contender.timeout, signals, latch.lead())
-            .await?;
-    let node = &leadership.path();
-    let environment = supervisor::fencing_environment(
-        arguments.contender.fencing_env.as_ref(),
-        leadership.fencing_token(),
-    );
-    let supervisor = Supervisor { client, node };
-    let outcome = supervisor.run(
-        &arguments.contender.program,
-        &environment,
-        signals,
-        leadership.lost(),
-        wait_for_revocation(&leadership),
-    );
-    let (status, signalled) = match outcome.await? {
-        Outcome::Lost(why) => return Err(supervisor::lost_failure("elect", path, &why)),
-        Outcome::Revoked(status) => (status, false),
-        Outcome::Ended { status, signalled } => (status, signalled),
-    };
-    supervisor::release(&label, client, leadership.release()).await;
-    Ok((program::exit_code(status), signalled))
+) -> Result<()> {
+    loop {
+        let code = lead_once(client, &arguments.contender, signals).await?;
+        if signals.is_asked_to_end() {
+            return exit_with(code);
+        }
+        pause(arguments, signals).await?;
+    }
 }
 
-/// Waits until another client asks for the leadership.
-async fn wait_for_revocation(leadership: &LockGuard) {
-    if leadership.asked_to_release().await.is_err() {
-        // An error isn't a revocation. Wait forever, and let `leadership.lost()` report it.
-        supervisor::never_revoked().await;
+async fn pause(arguments: &ElectArguments, signals: &mut Signals) -> Result<()> {
+    let pause = async {
+        tokio::time::sleep(arguments.pause).await;
+        Ok::<_, Failure>(())
+    };
+    super::wait_interruptibly("elect", None, signals, pause).await
+}
+
+/// Waits for the leadership once, and runs the job while leading. Returns its exit code.
+async fn lead_once(
+    client: &Client,
+    arguments: &ContenderArguments,
+    signals: &mut Signals,
+) -> Result<u8> {
+    let label = format!("elect {}", arguments.path.escape_debug());
+    let mut job = Job::in_session(&label, &arguments.program, client)?;
+    let latch = Latch::new(client, &arguments.path, &arguments.id);
+    let lead = async {
+        match arguments.may_wait() {
+            true => latch.lead().await.map(Some),
+            false => latch.try_lead().await,
+        }
+    };
+    let leadership = arguments
+        .wait(&label, client, signals, Box::pin(lead))
+        .await?;
+    job.variable = arguments.fencing_variable(&leadership);
+    let code = job.run(
+        Some(leadership.session_lease()),
+        must_resign(&leadership),
+        signals,
+    );
+    let code = code.await?;
+    super::release(&label, client, leadership.release()).await;
+    Ok(code)
+}
+
+/// Waits until the leadership is lost, or another client asks for it.
+async fn must_resign(leadership: &LockGuard) -> Stop {
+    tokio::select! {
+        lost = leadership.lost() => Stop::Lost(lost),
+        Ok(()) = leadership.asked_to_release() => Stop::Requested,
     }
 }
 

@@ -1,19 +1,23 @@
 //! `roo group`: registers this process in a group while a program runs, or lists a group's
 //! members.
 
+use std::convert::Infallible;
+use std::time::Duration;
+
 use clap::Args;
-use roo_client::Client;
 use roo_client::recipes::{Group, Membership};
-use roo_proto::path::join;
+use roo_client::{Client, SessionState};
 use serde_json::json;
 
-use super::program::{self, ProgramArguments};
-use super::supervisor::{self, Supervisor};
-use crate::connect::ConnectArguments;
+use super::job::{self, Job, ProgramArguments};
+use crate::connect::{ConnectArguments, Sessions};
 use crate::failure::{Failure, Result, exit_with};
 use crate::output::Output;
 use crate::signals::Signals;
 use crate::terminal;
+
+/// How long to wait before registering again, if the servers have refused it.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
 pub struct GroupArguments {
@@ -52,18 +56,16 @@ pub(super) async fn run(
         return Err(Failure::usage(text));
     }
     let connect = arguments.connect.clone().merge(global_options);
-    let work = async |client: &Client, signals: &mut Signals| match &arguments.name {
-        Some(name) => run_as_member(client, name, &arguments, signals).await,
-        None => list(client, &arguments).await,
-    };
-    super::in_session(&connect, work).await
+    match &arguments.name {
+        Some(name) => run_as_member(&connect, name, &arguments).await,
+        None => super::in_session(&connect, async |client, _| list(client, &arguments).await).await,
+    }
 }
 
 async fn run_as_member(
-    client: &Client,
+    connect: &ConnectArguments,
     name: &str,
     arguments: &GroupArguments,
-    signals: &mut Signals,
 ) -> Result<()> {
     let path = &arguments.path;
     let label = format!("group {} {}", path.escape_debug(), name.escape_debug());
@@ -75,22 +77,88 @@ async fn run_as_member(
         let text = format!("{label}: the path must start with a slash");
         return Err(Failure::failed(text));
     }
-    let group = Group::new(client, path);
-    let joined = async {
-        if arguments.wait {
-            group.join_when_free(name, &arguments.data).await
-        } else {
-            group.join(name, &arguments.data).await
-        }
+    let mut signals = Signals::listen()?;
+    let mut sessions = Sessions::new(connect);
+    let mut member = Member {
+        label: &label,
+        name,
+        arguments,
+        client: super::open_session(&mut sessions, &mut signals).await?,
+        sessions,
     };
-    let membership: Membership = super::wait_interruptibly(&label, None, signals, joined).await?;
-    let node = &join(path, name);
-    let supervisor = Supervisor { client, node };
-    let (name, lost) = (("member", node.as_str()), membership.lost());
-    let status = supervisor.run_irrevocable(name, &arguments.program, &[], signals, lost);
-    let status = status.await?;
-    supervisor::release(&label, client, membership.leave()).await;
-    exit_with(program::exit_code(status))
+    let result = member.run(&mut signals).await;
+    // This ends the membership.
+    super::close(&member.client).await;
+    result
+}
+
+/// This process as a member of the group.
+struct Member<'a> {
+    label: &'a str,
+    name: &'a str,
+    arguments: &'a GroupArguments,
+    sessions: Sessions<'a>,
+    /// The latest session.
+    client: Client,
+}
+
+impl Member<'_> {
+    /// Joins the group, and runs the job. A membership excludes nobody, so the job keeps running
+    /// if it's lost.
+    async fn run(&mut self, signals: &mut Signals) -> Result<()> {
+        let (label, arguments) = (self.label, self.arguments);
+        let joined = self.join(arguments.wait);
+        let membership = super::wait_interruptibly(label, None, signals, joined).await?;
+        let stay = async { match self.stay(membership).await {} };
+        let job = Job::new(label, &arguments.program);
+        exit_with(job.run(None, stay, signals).await?)
+    }
+
+    /// Joins the group, in a new session if necessary.
+    async fn join(&mut self, mut waits_for_name: bool) -> Result<Membership> {
+        let (name, data) = (self.name, &self.arguments.data);
+        loop {
+            if self.client.state().is_final() {
+                self.client = self.sessions.open().await?;
+                // The lost session may still have the name.
+                waits_for_name = true;
+            }
+            let group = Group::new(&self.client, &self.arguments.path);
+            let joined = match waits_for_name {
+                true => group.join_when_free(name, data).await,
+                false => group.join(name, data).await,
+            };
+            match joined {
+                Err(_) if self.client.state() == SessionState::Expired => {}
+                joined => return Ok(joined?),
+            }
+        }
+    }
+
+    /// Joins the group again whenever the membership is lost.
+    async fn stay(&mut self, mut membership: Membership) -> Infallible {
+        let label = self.label;
+        loop {
+            let why = job::describe(&membership.lost().await);
+            drop(membership);
+            terminal::print_stderr(format_args!(
+                "roo: {label}: {why}; the program keeps running, and will be registered again"
+            ));
+            let mut last_error = String::new();
+            membership = loop {
+                match self.join(true).await {
+                    Ok(membership) => break membership,
+                    Err(failure) if failure.text == last_error => {}
+                    Err(failure) => {
+                        terminal::print_stderr(format_args!("roo: {label}: {failure}; retrying"));
+                        last_error = failure.text;
+                    }
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            };
+            terminal::print_stderr(format_args!("roo: {label}: registered again"));
+        }
+    }
 }
 
 async fn list(client: &Client, arguments: &GroupArguments) -> Result<()> {

@@ -6,10 +6,9 @@ use roo_client::recipes::Layout;
 use roo_client::recipes::{ContenderOptions, Lock, LockGuard};
 
 use super::contender::{self, ContenderArguments};
-use super::program;
-use super::supervisor::{self, Supervisor};
+use super::job::{Job, Stop};
 use crate::connect::ConnectArguments;
-use crate::failure::{Exit, Failure, Result, exit_with};
+use crate::failure::{Failure, Result, exit_with};
 use crate::output::Output;
 use crate::signals::Signals;
 
@@ -37,45 +36,34 @@ async fn run_with_lock(
         return contender::list(client, path, &mut Output::new(arguments.json)).await;
     }
     let label = format!("lock {}", path.escape_debug());
-    let may_wait = !supervisor::is_zero_timeout(arguments.timeout);
-    let acquired = super::wait_interruptibly(
+    let mut job = Job::in_session(&label, &arguments.program, client)?;
+    let guard = arguments.wait(
         &label,
-        arguments.timeout.filter(|_| may_wait),
+        client,
         signals,
-        acquire(client, arguments, may_wait),
-    )
-    .await?;
-    let guard = acquired.ok_or_else(|| {
-        Failure::new(
-            Exit::TimedOut,
-            format!("{label}: another client holds the lock"),
-        )
-    })?;
-    let node = &guard.path();
-    let environment =
-        supervisor::fencing_environment(arguments.fencing_env.as_ref(), guard.fencing_token());
-    let supervisor = Supervisor { client, node };
-    let (name, lost) = (("lock", path.as_str()), guard.lost());
-    let status = supervisor.run_irrevocable(name, &arguments.program, &environment, signals, lost);
-    let status = status.await?;
-    supervisor::release(&format!("lock {path}"), client, guard.release()).await;
-    exit_with(program::exit_code(status))
+        Box::pin(acquire(client, arguments)),
+    );
+    let guard = guard.await?;
+    job.variable = arguments.fencing_variable(&guard);
+    let lost = async { Stop::Lost(guard.lost().await) };
+    let code = job.run(Some(guard.session_lease()), lost, signals).await?;
+    super::release(&label, client, guard.release()).await;
+    exit_with(code)
 }
 
 /// Takes the lock with Curator's node names. kazoo ignores those, so if a kazoo client is
 /// contending too, releases the lock and queues again with kazoo's names. `None` if the lock is
-/// taken and `may_wait` is false.
+/// taken and the user doesn't want to wait.
 async fn acquire(
     client: &Client,
     arguments: &ContenderArguments,
-    may_wait: bool,
 ) -> roo_client::Result<Option<LockGuard>> {
     let take = async |layout| {
         let options = ContenderOptions::default()
             .with_identifier(arguments.id.clone())
             .with_layout(layout);
         let lock = Lock::with_options(client, &arguments.path, options);
-        if may_wait {
+        if arguments.may_wait() {
             lock.acquire().await.map(Some)
         } else {
             lock.try_acquire().await

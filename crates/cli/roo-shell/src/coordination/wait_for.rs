@@ -1,16 +1,19 @@
 //! `roo wait-for`: blocks until a node exists, has a given value, or is deleted.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use roo_client::{Client, Error, ErrorKind, OneshotWatch, WatchEnd};
+use roo_client::{Client, Error, ErrorKind, OneshotWatch, SessionState, WatchEnd};
 use roo_units::parse_duration;
 use serde_json::json;
 
-use crate::connect::ConnectArguments;
+use crate::connect::{ConnectArguments, Sessions};
 use crate::failure::{Exit, Failure, Result};
 use crate::signals::Signals;
 use crate::terminal;
+
+/// How long the condition is checked at least, if connecting has used up a longer timeout.
+const CHECK_TIME_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 pub struct WaitForArguments {
@@ -52,19 +55,37 @@ pub(super) async fn run(
     global_options: &ConnectArguments,
 ) -> Result<()> {
     let connect = arguments.connect.clone().merge(global_options);
-    let check_once = super::supervisor::is_zero_timeout(arguments.timeout);
-    let timeout = arguments.timeout.filter(|_| !check_once);
+    let (mut signals, mut sessions) = (Signals::listen()?, Sessions::new(&connect));
     let label = format!("wait-for {}", arguments.path.escape_debug());
-    let work = async |client: &Client, signals: &mut Signals| {
-        super::wait_interruptibly(
-            &label,
-            timeout,
-            signals,
-            wait_for_condition(client, &arguments, check_once),
-        )
-        .await
+    let began = Instant::now();
+    let opened = sessions.open_within(arguments.timeout);
+    let mut client = super::wait_interruptibly(&label, None, &mut signals, opened).await?;
+    let check_once = arguments.timeout == Some(Duration::ZERO);
+    let timeout = arguments.timeout.filter(|_| !check_once).map(|timeout| {
+        let left = timeout.saturating_sub(began.elapsed());
+        left.max(timeout.min(CHECK_TIME_MIN))
+    });
+    let wait = async {
+        loop {
+            match wait_for_condition(&client, &arguments, check_once).await {
+                Err(_) if client.state() == SessionState::Expired && !check_once => {
+                    terminal::print_stderr(format_args!(
+                        "roo: {label}: the session was lost; continuing"
+                    ));
+                }
+                result => return result,
+            }
+            client = sessions.open().await?;
+        }
     };
-    let version = super::in_session(&connect, work).await?;
+    let result = super::wait_interruptibly(&label, timeout, &mut signals, wait).await;
+    super::close(&client).await;
+    let version = result.map_err(|failure| match arguments.timeout {
+        Some(timeout) if failure.exit == Exit::TimedOut && !check_once => {
+            super::timed_out(&label, timeout)
+        }
+        _ => failure,
+    })?;
     if arguments.json {
         terminal::print_json(&json!({ "path": arguments.path, "version": version }))?;
     }

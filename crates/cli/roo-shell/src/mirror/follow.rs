@@ -1,148 +1,185 @@
 //! `roo mirror --follow`: synchronises again whenever the directory or the subtree changes.
+//!
+//! The system's notifications about the directory are only hints. There are none if the directory
+//! is replaced or on another machine, or when a full disk has space again. So both sides are also
+//! compared periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use notify::event::{AccessKind, AccessMode};
-use notify::{Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher};
-use roo_client::{Client, SessionState};
+use notify::{Config, Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher, WatcherKind};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Task;
 use super::report::Report;
 use super::state::PREFIX;
-use super::step::{Outcome, SyncStep};
-use crate::failure::{Exit, Failure, Result};
+use super::step::{Memory, Outcome, RETRY_INTERVAL, SyncStep};
+use super::writers::Notifications;
+use super::{Task, local};
+use crate::connect::Sessions;
+use crate::failure::{Exit, Result};
 use crate::terminal;
+
+/// The limits of the interval between comparisons without a hint. Within them, it's so long that
+/// comparing takes a fiftieth of the time.
+const INTERVAL_MIN: Duration = Duration::from_secs(2);
+const INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 /// If the directory never stops changing, it's read anyway after this many debounce periods.
 const DEBOUNCE_PERIODS_MAX: u32 = 20;
 
-/// Synchronises until an error or a signal.
-pub(super) async fn run(task: &Task, client: &mut Client, report: &mut Report) -> Result<()> {
-    let directory = DirWatcher::watch(task)?;
-    let mut is_first_sync = true;
+/// Synchronises until a signal ends the process.
+///
+/// # Errors
+/// Only at the start, if the user has probably made a mistake, or if the output is closed.
+pub(super) async fn run(task: &Task, report: &mut Report) -> Result<()> {
+    let (mut sessions, mut memory) = (Sessions::new(&task.connect), Memory::default());
+    let mut follower = Follower {
+        directory: DirWatcher::new(task, memory.writers.notifications.clone()),
+        report,
+        has_begun: false,
+        last_message: String::new(),
+    };
+    let mut client = sessions.open().await?;
+    SyncStep::new(task, &client, &mut memory).check_directory()?;
     loop {
-        let ended = follow_in_session(task, client, report, &directory, &mut is_first_sync).await;
-        let Err(failure) = ended else { continue };
-        if failure.exit != Exit::Lost {
+        let step = SyncStep::new(task, &client, &mut memory);
+        let Err(failure) = follower.follow_in_session(step).await;
+        let may_pass = failure.exit == Exit::Lost || follower.has_begun;
+        if !may_pass || failure.exit == Exit::BrokenPipe {
             return Err(failure);
         }
-        terminal::print_stderr(format_args!("roo: {failure}; continuing"));
-        let state = client.state();
-        if matches!(
-            state,
-            SessionState::Expired | SessionState::Closed | SessionState::AuthFailed
-        ) {
-            *client = reconnect(task).await?;
+        follower.report_once(format!("{failure}; continuing"));
+        if client.state().is_final() {
+            client = sessions.open().await?;
+        } else {
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
-/// Opens a new session as soon as a server is available.
-async fn reconnect(task: &Task) -> Result<Client> {
-    let mut is_reported = false;
-    loop {
-        match task.connect.connect().await {
-            // `connect` has already waited for its timeout, so retry immediately.
-            Err(failure) if failure.exit == Exit::NoConnection => {
-                if !std::mem::replace(&mut is_reported, true) {
-                    terminal::print_stderr(format_args!("roo: {failure}; retrying"));
+struct Follower<'a> {
+    directory: DirWatcher<'a>,
+    report: &'a mut Report,
+    /// Whether the subtree could be read once.
+    has_begun: bool,
+    last_message: String,
+}
+
+impl Follower<'_> {
+    /// Synchronises after every change, until the subtree can't be followed any more.
+    async fn follow_in_session(
+        &mut self,
+        mut step: SyncStep<'_>,
+    ) -> Result<std::convert::Infallible> {
+        let mut subtree = step.watch().await?;
+        subtree.read().await?;
+        self.has_begun = true;
+        let mut last_duration = Duration::ZERO;
+        loop {
+            self.directory.follow_replacement();
+            let began = Instant::now();
+            let outcome = step.run(&mut subtree, self.report).await;
+            // The faster of two steps, because one with changes also waits for files and programs.
+            let duration =
+                std::mem::replace(&mut last_duration, began.elapsed()).min(last_duration);
+            let mut interval = (duration * 50).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            match outcome {
+                Ok(Outcome::Equal) => {
+                    self.last_message.clear();
                 }
+                Ok(Outcome::Postponed(_)) => interval = RETRY_INTERVAL,
+                Ok(Outcome::Differs(text)) => self.report_once(text),
+                Ok(Outcome::NoSource) => {
+                    let path = &self.directory.task.path;
+                    self.report_once(format!("{path} does not exist yet; waiting for it"));
+                }
+                Err(failure) if matches!(failure.exit, Exit::Failed | Exit::PartiallyDone) => {
+                    self.report_once(failure.text);
+                }
+                Err(failure) => return Err(failure),
             }
-            result => return result,
+            tokio::select! {
+                changed = subtree.changed() => changed?,
+                () = self.directory.changed() => {}
+                () = sleep(interval) => {}
+            }
+            subtree.take_changes().await;
         }
     }
-}
 
-/// Synchronises after every change, until the connection is lost or a fatal error occurs.
-async fn follow_in_session(
-    task: &Task,
-    client: &Client,
-    report: &mut Report,
-    directory: &DirWatcher,
-    is_first_sync: &mut bool,
-) -> Result<()> {
-    client.connected().await?;
-    let mut step = SyncStep::new(task, client);
-    let mut subtree = step.watch().await?;
-    let mut last_message = String::new();
-    loop {
-        match step.run(&mut subtree, report).await {
-            Ok(Outcome::Equal) => last_message.clear(),
-            Ok(Outcome::Differs(text)) => report_once(&mut last_message, text),
-            Ok(Outcome::NoSource) => {
-                report_once(
-                    &mut last_message,
-                    format!("{} does not exist yet; waiting for it", task.path),
-                );
-            }
-            // At the start, an error is probably a mistake by the user. Later it may be temporary.
-            Err(failure) if failure.exit == Exit::Failed && !*is_first_sync => {
-                report_once(&mut last_message, failure.text);
-            }
-            Err(failure) if failure.exit == Exit::PartiallyDone => {
-                report_once(&mut last_message, failure.text)
-            }
-            Err(failure) => return Err(failure),
+    fn report_once(&mut self, text: String) {
+        if self.last_message != text {
+            terminal::print_stderr(format_args!("roo: {text}"));
+            self.last_message = text;
         }
-        *is_first_sync = false;
-        tokio::select! {
-            changed = subtree.changed() => changed?,
-            () = directory.changed() => {}
-        }
-        subtree.take_changes().await;
-    }
-}
-
-fn report_once(last_message: &mut String, text: String) {
-    if *last_message != text {
-        terminal::print_stderr(format_args!("roo: {text}"));
-        *last_message = text;
     }
 }
 
 /// Watches the directory for changes.
-struct DirWatcher {
+struct DirWatcher<'a> {
+    task: &'a Task,
     notify: Arc<Notify>,
-    /// How long the directory must stay unchanged before it's read (`--settle`).
-    debounce: Duration,
-    _watcher: RecommendedWatcher,
+    notifications: Notifications,
+    /// The identity of the directory that is watched.
+    identity: Option<(u64, u64)>,
+    watcher: Option<RecommendedWatcher>,
 }
 
-impl DirWatcher {
-    fn watch(task: &Task) -> Result<Self> {
-        let notify = Arc::new(Notify::new());
-        let notifier = Arc::clone(&notify);
-        let watch_error = |error: notify::Error| {
-            let dir = task.dir.display();
-            Failure::failed(format!("cannot watch {dir}: {error}"))
-        };
-        let mut watcher = notify::recommended_watcher(move |event: notify::Result<Event>| {
-            // An error may mean that a change was missed.
-            if event.is_ok_and(|event| !is_change(&event)) {
-                return;
+impl<'a> DirWatcher<'a> {
+    fn new(task: &'a Task, notifications: Notifications) -> Self {
+        Self {
+            task,
+            notify: Arc::default(),
+            notifications,
+            identity: None,
+            watcher: None,
+        }
+    }
+
+    /// Watches the directory that is at the user's path now.
+    fn follow_replacement(&mut self) {
+        self.notifications.forget_old();
+        let identity = local::identity(&self.task.dir);
+        if std::mem::replace(&mut self.identity, identity) == identity {
+            return;
+        }
+        self.watcher = None;
+        match identity.map(|_| self.watch()).transpose() {
+            Ok(watcher) => self.watcher = watcher,
+            Err(error) => terminal::print_stderr(format_args!(
+                "roo: cannot watch {}: {error}; changes will be found a few seconds later",
+                self.task.dir.display()
+            )),
+        }
+    }
+
+    fn watch(&self) -> notify::Result<RecommendedWatcher> {
+        let (notify, notifications) = (Arc::clone(&self.notify), self.notifications.clone());
+        let on_event = move |event: notify::Result<Event>| {
+            // Only inotify reports that a file was closed.
+            if let (Ok(event), WatcherKind::Inotify) = (&event, RecommendedWatcher::kind()) {
+                notifications.record(event);
             }
-            notifier.notify_one();
-        })
-        .map_err(watch_error)?;
-        let watched = watcher.watch(&task.dir, RecursiveMode::Recursive);
-        watched.map_err(watch_error)?;
-        Ok(Self {
-            notify,
-            debounce: task.common.settle,
-            _watcher: watcher,
-        })
+            // An error may mean that a change was missed.
+            if !event.is_ok_and(|event| !is_change(&event)) {
+                notify.notify_one();
+            }
+        };
+        // Without links, each file has one path: the real one, under which its writers are looked up.
+        let config = Config::default().with_follow_symlinks(false);
+        let mut watcher = RecommendedWatcher::new(on_event, config)?;
+        watcher.watch(&self.task.dir.canonicalize()?, RecursiveMode::Recursive)?;
+        Ok(watcher)
     }
 
     /// Waits for a change and then until no more changes follow.
     async fn changed(&self) {
         self.notify.notified().await;
-        let deadline = Instant::now() + self.debounce * DEBOUNCE_PERIODS_MAX;
-        while Instant::now() < deadline
-            && timeout(self.debounce, self.notify.notified()).await.is_ok()
-        {}
+        let settle = self.task.common.settle;
+        let deadline = Instant::now() + settle * DEBOUNCE_PERIODS_MAX;
+        while Instant::now() < deadline && timeout(settle, self.notify.notified()).await.is_ok() {}
     }
 }
 

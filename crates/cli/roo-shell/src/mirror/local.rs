@@ -1,8 +1,10 @@
 //! The local side of `roo mirror`: reads a directory's files, and replaces each of them atomically.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, RawMode, Stat};
@@ -11,6 +13,7 @@ use super::dir::{Dir, escape_error, kind};
 use super::plan::{Action, Files, Plan, is_ignored, join, parents};
 use super::state::PREFIX;
 use crate::failure::{Failure, Result};
+use crate::terminal::escape;
 
 /// Maximum depth of directories, because symbolic links may form a cycle.
 const DEPTH_MAX: usize = 64;
@@ -26,16 +29,43 @@ pub(super) const FILE_BYTES_MAX: u64 = 0xF_FFFF - 2048;
 #[derive(Debug, Default)]
 pub(super) struct DirContents {
     pub files: Files,
+    /// The metadata of each file, from before it was read.
+    pub versions: BTreeMap<String, FileVersion>,
     /// Skipped files and the reasons, one line each.
     pub skipped: Vec<String>,
 }
 
+impl DirContents {
+    /// The files that were created, deleted or written to between two scans.
+    pub(super) fn changed_in<'a>(&'a self, later: &'a Self) -> impl Iterator<Item = &'a String> {
+        let paths = self.files.keys().chain(later.files.keys());
+        paths.filter(|path| {
+            self.versions.get(*path) != later.versions.get(*path)
+                || self.files.get(*path) != later.files.get(*path)
+        })
+    }
+}
+
+/// The metadata of a file that changes when it's replaced or written to.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct FileVersion {
+    /// The path without symbolic links.
+    pub real_path: PathBuf,
+    pub inode: u64,
+    /// The time of the last write, in seconds and nanoseconds.
+    pub modified: (i128, i128),
+    pub size: u64,
+    /// Whether only its owner may read it.
+    pub is_private: bool,
+}
+
 /// Reads a directory.
-#[derive(Debug)]
 pub(super) struct Scan<'a> {
     /// The directory to scan: the mirrored one, or the current set of files that `..data` links to.
     pub root: &'a Dir,
     pub ignore: &'a [String],
+    /// Whether an entry has nothing to do with the mirror, so that a problem with it is only a note.
+    pub is_foreign: &'a dyn Fn(&str) -> bool,
 }
 
 impl Scan<'_> {
@@ -49,38 +79,11 @@ impl Scan<'_> {
         let mut pending = vec![String::new()];
         let mut visits = BTreeMap::<PathBuf, usize>::new();
         while let Some(dir) = pending.pop() {
-            if parents(&dir).count() >= DEPTH_MAX {
-                return Err(Failure::failed(format!(
-                    "{dir} is more than {DEPTH_MAX} directories deep; is there a link to a parent directory?"
-                )));
-            }
-            let dir_path = self.root.path().join(&dir);
-            let read_error = |error| io_failure("cannot read", &dir_path, &error);
-            let opened = self.root.open_subdir(&dir).map_err(read_error)?;
-            let count = visits.entry(opened.path().to_owned()).or_default();
-            *count += 1;
-            if *count > PATHS_MAX {
-                return Err(Failure::failed(format!(
-                    "{dir} is one of more than {PATHS_MAX} paths to the same directory; remove some \
-                     links, or skip them with --ignore"
-                )));
-            }
-            for name in opened.names().map_err(read_error)? {
-                let path = dir_path.join(&name);
-                let Ok(name) = name.into_string() else {
-                    return Err(invalid_name(&path, "because it is not UTF-8"));
-                };
-                if is_ignored(&name, self.ignore) {
-                    continue;
-                }
-                if !roo_proto::path::is_valid(&format!("/{name}")) {
-                    return Err(invalid_name(
-                        &path,
-                        "because it contains control characters",
-                    ));
-                }
-                let relative = join(&dir, &name);
-                if self.scan_entry(&relative, &mut found)? {
+            let names = self.list(&dir, &mut visits);
+            for name in self.note_if_foreign(&dir, names, &mut found)? {
+                let relative = join(&dir, &name.to_string_lossy());
+                let scanned = self.scan_name(&dir, name, &mut found);
+                if self.note_if_foreign(&relative, scanned, &mut found)? {
                     pending.push(relative);
                 }
             }
@@ -88,9 +91,65 @@ impl Scan<'_> {
         Ok(found)
     }
 
+    fn note_if_foreign<T: Default>(
+        &self,
+        relative: &str,
+        result: Result<T>,
+        found: &mut DirContents,
+    ) -> Result<T> {
+        result.or_else(|failure| {
+            if relative.is_empty() || !(self.is_foreign)(relative) {
+                return Err(failure);
+            }
+            let relative = escape(relative);
+            found
+                .skipped
+                .push(format!("{relative}: skipped: {failure}"));
+            Ok(T::default())
+        })
+    }
+
+    /// The names in a directory. `visits` counts the paths by which each directory was reached.
+    fn list(&self, dir: &str, visits: &mut BTreeMap<PathBuf, usize>) -> Result<Vec<OsString>> {
+        if parents(dir).count() >= DEPTH_MAX {
+            return Err(Failure::failed(format!(
+                "{dir} is more than {DEPTH_MAX} directories deep; is there a link to a parent directory?"
+            )));
+        }
+        let read_error = |error| io_failure("cannot read", &self.root.path().join(dir), &error);
+        let opened = self.root.open_subdir(dir).map_err(read_error)?;
+        let count = visits.entry(opened.path().to_owned()).or_default();
+        *count += 1;
+        if *count > PATHS_MAX {
+            return Err(Failure::failed(format!(
+                "{dir} is one of more than {PATHS_MAX} paths to the same directory; remove some \
+                 links, or skip them with --ignore"
+            )));
+        }
+        opened.names().map_err(read_error)
+    }
+
+    /// Like [`Self::scan_entry`], for a name in `dir` that may be ignored or invalid.
+    fn scan_name(&self, dir: &str, name: OsString, found: &mut DirContents) -> Result<bool> {
+        let path = self.root.path().join(dir).join(&name);
+        let Ok(name) = name.into_string() else {
+            return Err(invalid_name(&path, "because it is not UTF-8"));
+        };
+        if is_ignored(&name, self.ignore) {
+            return Ok(false);
+        }
+        if !roo_proto::path::is_valid(&format!("/{name}")) {
+            return Err(invalid_name(
+                &path,
+                "because it contains control characters",
+            ));
+        }
+        self.scan_entry(&join(dir, &name), found)
+    }
+
     /// Adds the file at `relative` to `found`. Returns `true` if it's a directory, still to be
     /// scanned.
-    fn scan_entry(&self, relative: &str, found: &mut DirContents) -> Result<bool> {
+    pub(super) fn scan_entry(&self, relative: &str, found: &mut DirContents) -> Result<bool> {
         let path = self.root.path().join(relative);
         let read_error = |error| io_failure("cannot read", &path, &error);
         let Some(resolved) = none_if_missing(self.root.resolve(relative)).map_err(read_error)?
@@ -124,6 +183,14 @@ impl Scan<'_> {
         }
         if let Some(data) = none_if_missing(dir.read(&name, FILE_BYTES_MAX)).map_err(read_error)? {
             found.files.insert(relative.to_owned(), data);
+            let version = FileVersion {
+                real_path: dir.path().join(&name),
+                inode: stat.st_ino,
+                modified: (stat.st_mtime.into(), stat.st_mtime_nsec.into()),
+                size: stat.st_size.cast_unsigned(),
+                is_private: stat.st_mode & 0o044 == 0,
+            };
+            found.versions.insert(relative.to_owned(), version);
         }
         Ok(false)
     }
@@ -255,6 +322,12 @@ pub(super) fn write(root: &Dir, relative: &str, data: &[u8], mode: Option<u32>) 
     })
 }
 
+/// The device and inode of what is at the path of the user's directory now.
+pub(super) fn identity(dir: &Path) -> Option<(u64, u64)> {
+    let metadata = fs::metadata(dir).ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
 /// Opens the directory that the user has named.
 pub(super) fn open(dir: &Path) -> Result<Dir> {
     Dir::open(dir).map_err(|error| io_failure("cannot read", dir, &error))
@@ -284,14 +357,19 @@ pub(super) fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure 
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
     use crate::mirror::plan::{Base, Rules, compare};
 
     fn scan(root: &Path) -> Result<DirContents> {
         let root = &open(root)?;
-        Scan { root, ignore: &[] }.read()
+        Scan {
+            root,
+            ignore: &[],
+            is_foreign: &|_| false,
+        }
+        .read()
     }
 
     pub(in crate::mirror) fn files(pairs: &[(&str, &str)]) -> Files {

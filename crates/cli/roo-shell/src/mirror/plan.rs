@@ -35,7 +35,7 @@ impl Action {
 }
 
 /// Why a file is left alone although the sides differ.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Difference {
     /// Both sides have changed the file since they were last equal, or they never were equal.
     BothChanged,
@@ -51,12 +51,19 @@ pub(super) enum Difference {
     /// Only the target has the file, and the sides never were equal. It may be new on the target or
     /// deleted on the source.
     Untracked,
+    /// A foreign directory or link has the name that the link to the current set needs.
+    Obstructed,
+    /// The source's file is still being written.
+    Unfinished,
 }
 
 impl Difference {
     /// Whether the user must resolve this before anything is changed.
     pub(super) const fn is_conflict(self) -> bool {
-        !matches!(self, Self::ChangedInTarget | Self::Untracked)
+        !matches!(
+            self,
+            Self::ChangedInTarget | Self::Untracked | Self::Obstructed | Self::Unfinished
+        )
     }
 }
 
@@ -177,6 +184,13 @@ pub(super) fn join(dir: &str, name: &str) -> String {
 pub(super) fn parents(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.rmatch_indices('/');
     slashes.filter_map(move |(at, _)| path.get(..at))
+}
+
+/// Whether `files` has a file at or below `path`.
+pub(super) fn covers<T>(files: &BTreeMap<String, T>, path: &str) -> bool {
+    let prefix = format!("{path}/");
+    let next = files.range(prefix.clone()..).next();
+    files.contains_key(path) || next.is_some_and(|(next, _)| next.starts_with(&prefix))
 }
 
 /// SHA-256 in hex.

@@ -146,6 +146,12 @@ impl<'a> WatchedSubtree<'a> {
         }
     }
 
+    /// The ACL of the node at a relative path; empty if it can't be read.
+    pub(super) async fn acl(&self, relative: &str) -> Vec<Acl> {
+        let acl = self.client.acl(&absolute_path(self.path, relative)).await;
+        acl.map(|(acl, _)| acl).unwrap_or_default()
+    }
+
     /// Changes that create the missing parents of the top node, and the top node itself.
     async fn create_top_changes(&self, tree: &Tree, acl: &[Acl]) -> Result<Vec<(String, Change)>> {
         if tree.exists {

@@ -124,6 +124,8 @@ const fn explain(why: Difference) -> &'static str {
         Difference::ChangedAndDeleted => "changed in the source, deleted in the target",
         Difference::FileVsDirectory => "a file on one side, a directory on the other",
         Difference::ChangedInTarget => "changed only in the target",
+        Difference::Unfinished => "a program is still writing it",
+        Difference::Obstructed => "a directory or link in the target is in the way; remove that",
         Difference::Untracked => "only in the target, and never in the source",
     }
 }
@@ -131,6 +133,12 @@ const fn explain(why: Difference) -> &'static str {
 /// One line of advice about the differences.
 pub(super) fn advice(plan: &Plan, is_applied: bool) -> String {
     let number = count(plan.differences.len(), "file");
+    if let Some((path, why @ (Difference::Unfinished | Difference::Obstructed))) =
+        plan.differences.iter().max_by_key(|(_, why)| **why)
+        && is_applied
+    {
+        return format!("{path} was not copied: {}", explain(*why));
+    }
     if is_applied {
         return format!(
             "{number} not overwritten because they changed in the target; copy them in the other \

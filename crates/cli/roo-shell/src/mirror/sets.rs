@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
+
+use rustix::process::geteuid;
 
 use super::dir::Dir;
 use super::local::{self, io_failure};
@@ -24,6 +26,11 @@ const SET_PREFIX: &str = "..set-";
 /// Whether `dir` is managed with sets, which the link `..data` indicates.
 pub(super) fn uses_sets(dir: &Path) -> bool {
     fs::symlink_metadata(dir.join(DATA_LINK)).is_ok_and(|metadata| metadata.is_symlink())
+}
+
+/// Whether `..data` leads to a set. Otherwise the directory has no mirrored files.
+pub(super) fn has_current(dir: &Path) -> bool {
+    dir.join(DATA_LINK).exists()
 }
 
 /// Opens the directory with the current files: the current set, or `dir` itself if there is none.
@@ -49,23 +56,28 @@ pub(super) fn open_current(dir: &Path) -> Result<Dir> {
     })
 }
 
-/// Refuses a directory with visible entries other than the mirror's links, since they would be
-/// lost.
-///
-/// # Errors
-/// If there is such an entry. The message names the first one.
-pub(super) fn require_only_links(dir: &Path) -> Result<()> {
-    for name in names(dir)? {
-        if name.starts_with('.') {
-            continue;
-        }
-        if fs::read_link(dir.join(&name)).ok() != Some(link_target(&name)) {
-            return Err(Failure::failed(format!(
-                "{} was not created by roo mirror; use an empty directory, or --plain to write ordinary \
-                 files",
-                dir.join(&name).display()
-            )));
-        }
+/// The visible entries of `dir` that aren't links of the mirror, such as the file with which
+/// `sed -i` has replaced one.
+pub(super) fn foreign_names(dir: &Path) -> Result<BTreeSet<String>> {
+    let mut names = names(dir)?;
+    names.retain(|name| !name.starts_with('.') && !is_own_link(dir, name));
+    Ok(names)
+}
+
+fn is_own_link(dir: &Path, name: &str) -> bool {
+    fs::read_link(dir.join(name)).ok() == Some(link_target(name))
+}
+
+/// Replaces a foreign file by the link to the current set, or deletes it if the set has no such
+/// file. Does nothing if it no longer has the `scanned` contents.
+pub(super) fn replace_foreign_file(dir: &Path, name: &str, scanned: &[u8]) -> Result<()> {
+    let current = local::open(dir)?.read(name, local::FILE_BYTES_MAX);
+    if current.is_ok_and(|current| current == scanned) {
+        let replaced = match dir.join(link_target(name)).exists() {
+            true => link(dir, &link_target(name), name),
+            false => local::remove(&dir.join(name)),
+        };
+        replaced.map_err(|error| io_failure("cannot replace", &dir.join(name), &error))?;
     }
     Ok(())
 }
@@ -101,7 +113,6 @@ fn current_set_name(dir: &Path) -> Option<String> {
 /// # Errors
 /// If the set cannot be written. The old set remains the current one.
 pub(super) fn publish(dir: &Path, files: &Files, mode: Option<u32>) -> Result<()> {
-    require_only_links(dir)?;
     // Delete what a killed mirror may have left, to free disk space.
     clean_up(dir)?;
     let previous = current_set_name(dir)
@@ -134,7 +145,14 @@ fn write_set(dir: &Path, name: &str, files: &Files, mode: Option<u32>) -> Result
                  case-sensitive file system"
             )));
         }
-        local::write(&set, relative, data, mode)?;
+        let previous = fs::symlink_metadata(dir.join(link_target(relative))).ok();
+        let own = previous.filter(|it| it.is_file() && it.uid() == geteuid().as_raw());
+        local::write(
+            &set,
+            relative,
+            data,
+            mode.or(own.map(|it| it.mode() & 0o777)),
+        )?;
     }
     Ok(())
 }
@@ -148,15 +166,16 @@ fn link(dir: &Path, to: &Path, name: &str) -> io::Result<()> {
     local::sync_dir(dir)
 }
 
-/// Updates the links to match the current set. Deletes all other sets except the previous one,
-/// which programs may still be reading. Usually there's nothing to do, unless a mirror was killed.
+/// Updates the links to match the current set, and leaves foreign entries alone. Deletes all other
+/// sets except the previous one, which programs may still be reading. Usually there's nothing to do,
+/// unless a mirror was killed.
 ///
 /// # Errors
 /// If something cannot be written or deleted.
 pub(super) fn clean_up(dir: &Path) -> Result<()> {
     let set = current_set_name(dir);
     let top_names = match &set {
-        Some(_) if !dir.join(DATA_LINK).exists() => BTreeSet::new(),
+        Some(_) if !has_current(dir) => BTreeSet::new(),
         Some(_) => {
             let current = open_current(dir)?;
             let names = current.names();
@@ -170,7 +189,7 @@ pub(super) fn clean_up(dir: &Path) -> Result<()> {
     };
     let write_links = || -> io::Result<()> {
         for name in &top_names {
-            if fs::read_link(dir.join(name)).ok() != Some(link_target(name)) {
+            if local::none_if_missing(fs::symlink_metadata(dir.join(name)))?.is_none() {
                 link(dir, &link_target(name), name)?;
             }
         }
@@ -186,7 +205,7 @@ pub(super) fn clean_up(dir: &Path) -> Result<()> {
         let serial = set_number(name);
         let removed = if serial.is_some() && serial != current && serial != previous {
             fs::remove_dir_all(&path)
-        } else if !name.starts_with('.') && !top_names.contains(name) {
+        } else if !top_names.contains(name) && is_own_link(dir, name) {
             fs::remove_file(&path)
         } else if name.starts_with(PREFIX)
             && fs::symlink_metadata(&path).is_ok_and(|f| f.is_symlink())
@@ -245,13 +264,13 @@ mod tests {
     fn foreign_files_are_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("mine"), "1").unwrap();
-        let message = publish(dir.path(), &files(&[("a", "1")]), None)
-            .unwrap_err()
-            .text;
-        assert!(
-            message.contains("mine was not created by roo mirror"),
-            "{message}"
-        );
-        assert!(!uses_sets(dir.path()));
+        fs::write(dir.path().join("a"), "mine").unwrap();
+        publish(dir.path(), &files(&[("a", "1"), ("b", "1")]), None).unwrap();
+        let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
+        assert_eq!(["mine", "a", "b"].map(read), ["1", "mine", "1"]);
+        replace_foreign_file(dir.path(), "a", b"older").unwrap();
+        assert_eq!(read("a"), "mine");
+        replace_foreign_file(dir.path(), "a", b"mine").unwrap();
+        assert_eq!(read("a"), "1");
     }
 }

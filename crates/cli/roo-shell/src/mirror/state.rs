@@ -77,6 +77,11 @@ impl State {
         )))
     }
 
+    /// Whether the directory has the file.
+    pub(super) fn exists(dir: &Path) -> bool {
+        dir.join(STATE).exists()
+    }
+
     /// Replaces the file atomically and durably.
     pub(super) fn save(&self, dir: &Path) -> Result<()> {
         let text = serde_json::to_string_pretty(self);

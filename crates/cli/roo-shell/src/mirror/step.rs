@@ -1,19 +1,31 @@
 //! One synchronisation (a step) of `roo mirror`: compares the directory with the subtree, and
 //! updates whichever of them is the target.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use roo_client::{Client, Error};
+use roo_client::{Acl, Client, Error, Permissions};
 
-use super::local::{self, FileWriter, Scan};
-use super::plan::{Action, Base, Files, Plan, Rules, compare, digest};
+use super::local::{self, DirContents, FileWriter, Scan};
+use super::plan::{
+    Action, Base, Difference, Files, Plan, Rules, compare, covers, digest, is_ignored, parents,
+};
 use super::remote::{Changes, Tree, WatchedSubtree};
 use super::report::{Context, Report, advice};
 use super::state::{Lock, State};
+use super::writers::Writers;
 use super::{Direction, Task, sets};
 use crate::failure::{Failure, Result};
+use crate::terminal;
+
+/// How soon a postponed step is repeated.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long the directory may be missing because a deployment is replacing it. If a pull created it
+/// meanwhile, `mv` would move the new directory into that one.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(2);
 
 /// The maximum number of attempts if other clients change the nodes concurrently.
 const ATTEMPTS_MAX: usize = 20;
@@ -27,6 +39,22 @@ pub(super) enum Outcome {
     NoSource,
     /// The sides still differ; this is a one-line summary.
     Differs(String),
+    /// Nothing was changed, because a file isn't finished yet; this says which.
+    Postponed(String),
+}
+
+/// What the steps of one process remember, even across sessions.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    pub(super) writers: Writers,
+    /// The last state of a push, and the identity of the directory that had it.
+    state: Option<(State, Option<(u64, u64)>)>,
+    /// Since when the directory has been missing.
+    missing_since: Option<Instant>,
+    /// Whether `--exec` has failed since the last change.
+    has_exec_failed: bool,
+    /// The private files that the user has been warned of.
+    warned: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -34,21 +62,30 @@ pub(super) struct SyncStep<'a> {
     task: &'a Task,
     client: &'a Client,
     subtree: String,
-    /// Whether this is the first step, which also runs an `--exec` that is pending from an earlier
-    /// run.
-    is_first: bool,
+    memory: &'a mut Memory,
 }
 
 /// The current contents of both sides.
 struct Sides {
+    /// The subtree, without its files.
     tree: Tree,
-    source: Files,
-    target: Files,
-    notes: Vec<String>,
+    nodes: Files,
+    local: Local,
+    is_push: bool,
+}
+
+/// The directory as a program sees it.
+#[derive(Default)]
+struct Local {
+    contents: DirContents,
+    /// The files that have replaced their links, each with the file in the current set that it hides.
+    overrides: BTreeMap<String, Option<Vec<u8>>>,
+    /// Other entries that have the name of a link.
+    obstacles: Vec<String>,
 }
 
 impl<'a> SyncStep<'a> {
-    pub(super) fn new(task: &'a Task, client: &'a Client) -> Self {
+    pub(super) fn new(task: &'a Task, client: &'a Client, memory: &'a mut Memory) -> Self {
         let subtree = match (client.chroot(), task.path.as_str()) {
             ("" | "/", path) => path.to_owned(),
             (chroot, "/") => chroot.to_owned(),
@@ -58,7 +95,7 @@ impl<'a> SyncStep<'a> {
             task,
             client,
             subtree,
-            is_first: true,
+            memory,
         }
     }
 
@@ -66,10 +103,21 @@ impl<'a> SyncStep<'a> {
         WatchedSubtree::watch(self.client, &self.task.path, &self.task.common.ignore).await
     }
 
-    /// Runs a single step.
+    /// Runs a single step, as soon as the files are finished.
     pub(super) async fn once(mut self, report: &mut Report) -> Result<Outcome> {
         let mut subtree = self.watch().await?;
-        self.run(&mut subtree, report).await
+        loop {
+            match self.run(&mut subtree, report).await? {
+                Outcome::Postponed(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                outcome => return Ok(outcome),
+            }
+        }
+    }
+
+    /// Fails if the directory belongs to another mirror.
+    pub(super) fn check_directory(&self) -> Result<()> {
+        self.check_layout()?;
+        State::load(&self.task.dir, &self.subtree, self.task.common.force).map(drop)
     }
 
     /// Compares both sides and updates the target.
@@ -78,62 +126,24 @@ impl<'a> SyncStep<'a> {
         subtree: &mut WatchedSubtree<'_>,
         report: &mut Report,
     ) -> Result<Outcome> {
-        let (task, dir) = (self.task, self.task.dir.as_path());
-        let common = &task.common;
-        if !common.dry_run {
-            self.check_layout()?;
-        }
-        let _lock = match common.dry_run {
+        let _lock = match self.task.common.dry_run {
             true => None,
-            false => Some(Lock::take(dir).await?),
+            false => {
+                if self.may_be_replaced() {
+                    let dir = self.task.dir.display();
+                    return Ok(Outcome::Postponed(format!("{dir} is missing")));
+                }
+                self.task.create_target()?;
+                self.check_layout()?;
+                Some(Lock::take(&self.task.dir).await?)
+            }
         };
         let mut last_error = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            let mut state = State::load(dir, &self.subtree, common.force)?;
-            let before = state.clone();
-            let sides = self.read_sides(subtree).await?;
-            if !sides.tree.exists && matches!(task.direction, Direction::Pull { .. }) {
-                return Ok(Outcome::NoSource);
+            match self.attempt(subtree, report).await? {
+                Ok(outcome) => return Ok(outcome),
+                Err(conflict) => last_error = conflict.to_string(),
             }
-            let base = state.effective_base(|path| sides.target.get(path).map(|data| digest(data)));
-            let rules = Rules {
-                delete: common.delete,
-                force: common.force,
-            };
-            let plan = compare(&sides.source, &sides.target, &base, rules);
-            let is_refused = self.is_refused(&plan);
-            if is_refused || common.dry_run {
-                report.print_plan(&plan, false, sides.context())?;
-                return Ok(if plan.differences.is_empty() {
-                    Outcome::Equal
-                } else {
-                    Outcome::Differs(advice(&plan, !is_refused))
-                });
-            }
-            if plan.actions.is_empty() {
-                self.repair_links()?;
-            } else {
-                state.base.clone_from(&base);
-                state.intent = intent(&plan, &sides.source);
-                state.exec_due = common.exec.is_some();
-                state.save(dir)?;
-                if let Some(refusal) = self.apply(subtree, &plan, &sides).await? {
-                    last_error = refusal.to_string();
-                    continue;
-                }
-            }
-            state.base = next_base(&base, &plan, &sides);
-            state.intent = BTreeMap::new();
-            if state != before {
-                state.save(dir)?;
-            }
-            report.print_plan(&plan, true, sides.context())?;
-            self.exec(&mut state, &plan).await?;
-            return Ok(if plan.differences.is_empty() {
-                Outcome::Equal
-            } else {
-                Outcome::Differs(advice(&plan, true))
-            });
         }
         Err(Failure::failed(format!(
             "nothing was changed: another client changed the nodes in each of {ATTEMPTS_MAX} \
@@ -141,8 +151,121 @@ impl<'a> SyncStep<'a> {
         )))
     }
 
-    /// Checks that the directory's layout matches the mode: ordinary files with `--plain`,
-    /// otherwise links into a set of files (see the module `sets`).
+    /// Whether the directory has only just disappeared.
+    fn may_be_replaced(&mut self) -> bool {
+        let since = self.memory.missing_since.unwrap_or_else(Instant::now);
+        self.memory.missing_since = (!self.task.dir.exists()).then_some(since);
+        self.memory.missing_since.is_some() && since.elapsed() < REPLACEMENT_TIME
+    }
+
+    /// Like [`Self::run`], but returns `Ok(Err(_))` if a push has conflicted with another client's
+    /// write, and must be planned again.
+    async fn attempt(
+        &mut self,
+        subtree: &mut WatchedSubtree<'_>,
+        report: &mut Report,
+    ) -> Result<Result<Outcome, Error>> {
+        let common = &self.task.common;
+        let mut state = self.load_state()?;
+        let before = state.clone();
+        let sides = self.read_sides(subtree).await?;
+        if !sides.tree.exists && !sides.is_push {
+            return Ok(Ok(Outcome::NoSource));
+        }
+        let base = state.effective_base(|path| sides.target().get(path).map(|data| digest(data)));
+        let mut plan = sides.compare(&base, common.delete, common.force);
+        let is_refused = self.is_refused(&plan);
+        let outcome = |plan: &Plan| match plan.differences.is_empty() {
+            true => Outcome::Equal,
+            false => Outcome::Differs(advice(plan, !is_refused)),
+        };
+        if sides.is_push && !is_refused {
+            if let Some(text) = self.leave_out_unfinished(&mut plan, &sides).await? {
+                return Ok(Ok(Outcome::Postponed(text)));
+            }
+            self.warn_of_private_files(subtree, &plan, &sides).await;
+        }
+        if is_refused || common.dry_run {
+            report.print_plan(&plan, false, sides.context())?;
+            return Ok(Ok(outcome(&plan)));
+        }
+        if plan.actions.is_empty() {
+            self.repair_links()?;
+        } else {
+            state.base.clone_from(&base);
+            state.intent = intent(&plan, sides.source());
+            state.exec_due |= common.exec.is_some();
+            self.memory.has_exec_failed = false;
+            self.save_state(&state)?;
+            if let Some(conflict) = self.apply(subtree, &plan, &sides).await? {
+                return Ok(Err(conflict));
+            }
+        }
+        state.base = next_base(&base, &plan, &sides);
+        state.intent = BTreeMap::new();
+        if state != before {
+            self.save_state(&state)?;
+        }
+        report.print_plan(&plan, true, sides.context())?;
+        self.exec(&mut state, &plan).await?;
+        Ok(Ok(outcome(&plan)))
+    }
+
+    /// Reads the state. If a deployment has replaced the source directory, or deleted the state in
+    /// it, the push goes on with the state that it knows. Otherwise every changed file would be a
+    /// conflict.
+    fn load_state(&mut self) -> Result<State> {
+        let dir = &self.task.dir;
+        let identity = local::identity(dir);
+        if let Some((state, known)) = self.memory.state.clone()
+            && (known != identity || !State::exists(dir))
+        {
+            // An unmounted volume or a new directory must not delete the files of all hosts.
+            let files = self.read_directory(&Files::new())?.contents.files;
+            if files.is_empty() && !state.base.is_empty() {
+                return Err(Failure::failed(format!(
+                    "{} has been replaced by an empty directory; waiting for its files",
+                    dir.display()
+                )));
+            }
+            state.save(dir)?;
+            self.memory.state = Some((state, identity));
+        }
+        let mut state = State::load(dir, &self.subtree, self.task.common.force)?;
+        if self.writes_sets() && !sets::has_current(dir) {
+            state.base.clear();
+        }
+        if self.task.common.follow && matches!(self.task.direction, Direction::Push { .. }) {
+            self.require_same_directory()?;
+            self.memory.state = Some((state.clone(), identity));
+        }
+        Ok(state)
+    }
+
+    /// Fails if a push's directory or its state has been replaced since the state was read.
+    fn require_same_directory(&self) -> Result<()> {
+        let dir = &self.task.dir;
+        match self.memory.state {
+            Some((_, known)) if local::identity(dir) != known || self.has_lost_state() => Err(
+                Failure::failed(format!("{} is being replaced", dir.display())),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    fn has_lost_state(&self) -> bool {
+        let known = self.memory.state.as_ref();
+        known.is_some_and(|(state, _)| !state.base.is_empty()) && !State::exists(&self.task.dir)
+    }
+
+    fn save_state(&mut self, state: &State) -> Result<()> {
+        if let Some((known, _)) = &mut self.memory.state {
+            known.clone_from(state);
+        }
+        state.save(&self.task.dir)
+    }
+
+    /// Refuses `--plain` for a directory with links into a set of files (see the module `sets`).
     fn check_layout(&self) -> Result<()> {
         let dir = self.task.dir.as_path();
         match self.task.direction {
@@ -152,7 +275,6 @@ impl<'a> SyncStep<'a> {
                     dir.display()
                 )))
             }
-            _ if self.writes_sets() => sets::require_only_links(dir),
             _ => Ok(()),
         }
     }
@@ -178,46 +300,158 @@ impl<'a> SyncStep<'a> {
     }
 
     async fn read_sides(&self, subtree: &mut WatchedSubtree<'_>) -> Result<Sides> {
-        let (dir, common) = (self.task.dir.as_path(), &self.task.common);
-        let found = if dir.is_dir() {
-            let root = sets::open_current(dir)?;
-            let scan = Scan {
-                root: &root,
-                ignore: &common.ignore,
-            };
-            scan.read()?
-        } else {
-            local::DirContents::default()
-        };
         let mut tree = subtree.read().await?;
         let nodes = std::mem::take(&mut tree.files);
-        let mut notes = found.skipped;
-        Ok(match self.task.direction {
-            Direction::Push { .. } => Sides {
-                tree,
-                source: found.files,
-                target: nodes,
-                notes,
-            },
-            Direction::Pull { .. } => {
-                let dirs_with_data = tree.with_data.iter();
-                notes.extend(dirs_with_data.map(|path| {
-                    format!("{path}: data skipped, because it has children and becomes a directory")
-                }));
-                Sides {
-                    tree,
-                    source: nodes,
-                    target: found.files,
-                    notes,
-                }
-            }
+        let is_push = matches!(self.task.direction, Direction::Push { .. });
+        let local = match !is_push && self.task.common.dry_run && !self.task.dir.is_dir() {
+            true => Local::default(),
+            false => self.read_directory(&nodes)?,
+        };
+        Ok(Sides {
+            tree,
+            nodes,
+            local,
+            is_push,
         })
     }
 
-    /// Whether the plan must not be applied: if it has a conflict or, when all files are replaced
-    /// at once, if any file was changed locally.
+    /// Reads the directory. `nodes` are the files of the subtree.
+    fn read_directory(&self, nodes: &Files) -> Result<Local> {
+        let dir = self.task.dir.as_path();
+        let is_push = matches!(self.task.direction, Direction::Push { .. });
+        // Deep in a new directory, a problem may be a cycle of links, whose copies must not be pushed.
+        let may_skip = |path: &str| {
+            let parent = parents(path).next();
+            !is_push || self.task.common.follow && parent.is_none_or(|it| covers(nodes, it))
+        };
+        let is_foreign = |path: &str| !covers(nodes, path) && may_skip(path);
+        let scan = |root| Scan {
+            root,
+            ignore: &self.task.common.ignore,
+            is_foreign: &is_foreign,
+        };
+        let (top, current) = (local::open(dir)?, sets::open_current(dir)?);
+        let has_set = top.path() != current.path();
+        let mut local = Local::default();
+        if has_set || !self.writes_sets() {
+            local.contents = scan(&current).read()?;
+        }
+        if !has_set && !self.writes_sets() {
+            return Ok(local);
+        }
+        for name in sets::foreign_names(dir)? {
+            if !covers(nodes, &name) && !covers(&local.contents.files, &name) {
+                if !is_ignored(&name, &self.task.common.ignore) {
+                    let line = format!("{name}: skipped, only the files below ..data are mirrored");
+                    local.contents.skipped.push(line);
+                }
+                continue;
+            }
+            if !sets::uses_sets(dir) {
+                return Err(Failure::failed(format!(
+                    "{} was not created by roo mirror; use an empty directory, or --plain to write \
+                     ordinary files",
+                    dir.join(&name).display()
+                )));
+            }
+            let is_file = top
+                .stat(&name)
+                .is_ok_and(|stat| super::dir::kind(&stat).is_file());
+            let hidden = local.contents.files.get(&name).cloned();
+            let is_file = is_file && (hidden.is_some() || nodes.contains_key(&name));
+            if is_file && scan(&top).scan_entry(&name, &mut local.contents).is_ok() {
+                local.overrides.insert(name, hidden);
+            } else {
+                local.obstacles.push(name);
+            }
+        }
+        Ok(local)
+    }
+
+    /// Whether the plan must not be applied, because of a conflict. A new set takes over the files
+    /// that were changed locally, so those don't keep a host from getting the others.
     fn is_refused(&self, plan: &Plan) -> bool {
-        plan.has_conflict() || (self.writes_sets() && !plan.differences.is_empty())
+        let mut differences = plan.differences.values();
+        match self.writes_sets() {
+            true => differences.any(|why| *why == Difference::FileVsDirectory),
+            false => plan.has_conflict(),
+        }
+    }
+
+    /// Takes the unfinished files out of the plan of a push. Returns a message if the whole plan
+    /// must wait for them.
+    ///
+    /// A file is finished if nobody has it open for writing, and it's still as it was read. The
+    /// order matters: a writer that has closed it before the first check has changed it.
+    async fn leave_out_unfinished(
+        &mut self,
+        plan: &mut Plan,
+        sides: &Sides,
+    ) -> Result<Option<String>> {
+        let (common, scanned) = (&self.task.common, &sides.local.contents);
+        let mut unfinished = BTreeSet::new();
+        if !plan.actions.is_empty() && !common.dry_run {
+            // Editors and git delete a file before they write the new one.
+            let deletes = plan.actions.values().any(|it| *it == Action::Delete);
+            if common.follow && (deletes || !self.memory.writers.has_waited_enough()) {
+                tokio::time::sleep(common.settle).await;
+            }
+            unfinished = self.memory.writers.open(scanned, plan.actions.keys());
+            let later = self.read_directory(&sides.nodes)?;
+            unfinished.extend(scanned.changed_in(&later.contents).cloned());
+            self.require_same_directory()?;
+        }
+        self.memory.writers.update(&unfinished);
+        if self.memory.writers.holds_back_others() {
+            return Ok(unfinished
+                .first()
+                .map(|path| format!("{path} is being written")));
+        }
+        for path in unfinished {
+            if plan.actions.remove(&path).is_some() {
+                plan.differences.insert(path, Difference::Unfinished);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Warns once of each file that only its owner may read, but whose node everybody can read.
+    async fn warn_of_private_files(
+        &mut self,
+        subtree: &WatchedSubtree<'_>,
+        plan: &Plan,
+        sides: &Sides,
+    ) {
+        let Direction::Push { acl, .. } = &self.task.direction else {
+            return;
+        };
+        let is_public = |acl: &[Acl]| {
+            let may_read = |it: &&Acl| it.perms & Permissions::READ.bits() != 0;
+            acl.iter()
+                .filter(may_read)
+                .any(|it| it.id == Acl::open().id)
+        };
+        let is_closed = |dir: &str| {
+            let metadata = self.task.dir.join(dir).metadata();
+            metadata.is_ok_and(|it| it.mode() & 0o011 == 0)
+        };
+        for (path, action) in &plan.actions {
+            let file = sides.local.contents.versions.get(path);
+            let is_private = file.is_some_and(|it| it.is_private || parents(path).any(is_closed));
+            if !is_private || self.memory.warned.contains(path) {
+                continue;
+            }
+            let advice = match action {
+                Action::Create if is_public(acl) => "use --acl",
+                Action::Change if is_public(&subtree.acl(path).await) => "use `roo setAcl`",
+                _ => continue,
+            };
+            self.memory.warned.insert(path.clone());
+            terminal::print_stderr(format_args!(
+                "roo: warning: only its owner may read the file {path}, but every client can read \
+                 its node; if it is a secret, {advice}, or skip it with --ignore"
+            ));
+        }
     }
 
     /// Makes the planned changes. Returns `Ok(Some(_))` if a push has conflicted with another
@@ -233,7 +467,7 @@ impl<'a> SyncStep<'a> {
             Direction::Push { in_parts, acl } => {
                 let changes = Changes {
                     plan,
-                    source: &sides.source,
+                    source: sides.source(),
                     acl,
                 };
                 return subtree.apply(&changes, &sides.tree, *in_parts).await;
@@ -244,34 +478,27 @@ impl<'a> SyncStep<'a> {
             } => {
                 let dir = &local::open(dir)?;
                 let plain = FileWriter { dir, mode: *mode };
-                plain.apply(plan, &sides.source, &sides.target)?;
+                plain.apply(plan, sides.source(), sides.target())?;
             }
             Direction::Pull { mode, .. } => {
-                let mut set = sides.target.clone();
-                for (path, action) in &plan.actions {
-                    match sides.source.get(path) {
-                        Some(data) if *action != Action::Delete => {
-                            set.insert(path.clone(), data.clone());
-                        }
-                        _ => {
-                            set.remove(path);
-                        }
+                sets::publish(dir, &sides.next_set(plan), *mode)?;
+                for name in sides.local.overrides.keys() {
+                    let is_done = plan.actions.contains_key(name) || plan.equal.contains(name);
+                    if let Some(scanned) = sides.target().get(name).filter(|_| is_done) {
+                        sets::replace_foreign_file(dir, name, scanned)?;
                     }
                 }
-                sets::publish(dir, &set, *mode)?;
             }
         }
         Ok(None)
     }
 
-    /// Runs the `--exec` command if something was changed, or if it didn't succeed after the last
-    /// change of an earlier run.
+    /// Runs the `--exec` command if it's due, unless it has failed since the last change.
     async fn exec(&mut self, state: &mut State, plan: &Plan) -> Result<()> {
-        let is_first = std::mem::replace(&mut self.is_first, false);
         let Some(command) = &self.task.common.exec else {
             return Ok(());
         };
-        if plan.actions.is_empty() && !(is_first && state.exec_due) {
+        if !state.exec_due || std::mem::replace(&mut self.memory.has_exec_failed, true) {
             return Ok(());
         }
         let changed: Vec<&str> = plan.actions.keys().map(String::as_str).collect();
@@ -291,15 +518,65 @@ impl<'a> SyncStep<'a> {
             )));
         }
         state.exec_due = false;
-        state.save(Path::new(&self.task.dir))
+        self.save_state(state)
     }
 }
 
 impl Sides {
+    const fn source(&self) -> &Files {
+        match self.is_push {
+            true => &self.local.contents.files,
+            false => &self.nodes,
+        }
+    }
+
+    const fn target(&self) -> &Files {
+        match self.is_push {
+            true => &self.nodes,
+            false => &self.local.contents.files,
+        }
+    }
+
+    fn compare(&self, base: &Base, delete: bool, force: bool) -> Plan {
+        let mut plan = compare(self.source(), self.target(), base, Rules { delete, force });
+        for name in self.local.obstacles.iter().filter(|_| !self.is_push) {
+            (plan.differences.entry(name.clone())).or_insert(Difference::Obstructed);
+        }
+        plan
+    }
+
+    /// The files of the set that a pull writes. Where a local file stays in the place of its link,
+    /// the set keeps the file that both sides last had, so deleting the local one undoes the edit.
+    fn next_set(&self, plan: &Plan) -> Files {
+        let mut set = self.target().clone();
+        let hidden = self.local.overrides.iter();
+        let hidden = hidden.filter(|(path, _)| !plan.equal.contains(*path));
+        let hidden = hidden.map(|(path, data)| (path, data.as_ref()));
+        let changed = plan.actions.keys().map(|path| (path, self.nodes.get(path)));
+        for (path, data) in hidden.chain(changed) {
+            match data {
+                Some(data) => set.insert(path.clone(), data.clone()),
+                None => set.remove(path),
+            };
+        }
+        set
+    }
+
     fn context(&self) -> Context<'_> {
+        let with_data = self.tree.with_data.iter().filter(|_| !self.is_push);
+        let with_data = with_data.map(|path| {
+            format!("{path}: data skipped, because it has children and becomes a directory")
+        });
         Context {
-            source: &self.source,
-            skipped: self.notes.clone(),
+            source: self.source(),
+            skipped: self
+                .local
+                .contents
+                .skipped
+                .iter()
+                .cloned()
+                .chain(with_data)
+                .collect(),
             versions: &self.tree.versions,
         }
     }
@@ -314,14 +591,15 @@ fn intent(plan: &Plan, source: &Files) -> BTreeMap<String, Option<String>> {
 
 /// The new base: the current contents of equal files, and the old base of those that differ.
 fn next_base(before: &Base, plan: &Plan, sides: &Sides) -> Base {
-    let exists = |path: &String| sides.source.contains_key(path) || sides.target.contains_key(path);
+    let exists =
+        |path: &String| sides.source().contains_key(path) || sides.target().contains_key(path);
     let mut base: Base = before
         .iter()
         .filter(|(path, _)| exists(path))
         .map(|(path, digest)| (path.clone(), digest.clone()))
         .collect();
     for path in plan.equal.iter().chain(plan.actions.keys()) {
-        match sides.source.get(path) {
+        match sides.source().get(path) {
             Some(data) => base.insert(path.clone(), digest(data)),
             None => base.remove(path),
         };

@@ -2,10 +2,7 @@
 //! *term*, a number that is greater than the previous leader's, so that other systems can reject
 //! requests from a leader that has been replaced.
 
-use std::pin::pin;
-
 use bytes::Bytes;
-use futures_util::future::{Either, select};
 
 use super::lock::LockGuard;
 use crate::{Client, Result};
@@ -26,9 +23,8 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, WaitFor, WaitQueue};
 /// ZooKeeper, use [`LockGuard::fence`].
 ///
 /// # When things go wrong
-/// - *Disconnected*: the leader keeps leading as long as its session lives. A leader that can't use
-///   the token for fencing should pause when [`LockGuard::in_doubt`] returns.
-/// - *Session lost*: [`LockGuard::lost`] returns.
+/// - *Disconnected*, *session lost*: [`LockGuard::while_held`] stops the leader's work before
+///   another candidate can lead.
 /// - *Outcome unknown*: the candidate finds its node again after a reconnect.
 ///
 /// # Nodes
@@ -36,13 +32,14 @@ use super::wait_queue::{Contender, ContenderOptions, Lost, WaitFor, WaitQueue};
 /// [`super::Layout::Kazoo`], the nodes are named as in kazoo's `Election`.
 ///
 /// ```no_run
+/// # async fn schedule_jobs() {}
 /// # async fn example(client: roo_client::Client) -> roo_client::Result<()> {
 /// use roo_client::recipes::Latch;
 /// let latch = Latch::new(&client, "/leader", "host-1");
 /// let leadership = latch.lead().await?;
 /// println!("leads in term {}", leadership.fencing_token());
-/// leadership.lost().await;
-/// # Ok(())
+/// leadership.while_held(schedule_jobs()).await?;
+/// leadership.release().await
 /// # }
 /// ```
 #[derive(Clone, Debug)]
@@ -67,7 +64,15 @@ impl Latch {
     /// # Errors
     /// Like [`super::Lock::acquire`].
     pub async fn lead(&self) -> Result<LockGuard> {
-        self.0.acquire(WaitFor::Everybody).await.map(LockGuard)
+        LockGuard::acquire(&self.0, WaitFor::Everybody).await
+    }
+
+    /// Takes the lead if there is no other candidate.
+    ///
+    /// # Errors
+    /// Like [`super::Lock::acquire`].
+    pub async fn try_lead(&self) -> Result<Option<LockGuard>> {
+        LockGuard::try_acquire(&self.0, WaitFor::Everybody).await
     }
 
     /// Lists all candidates, the leader first.
@@ -87,27 +92,14 @@ impl Latch {
     }
 }
 
-/// What a leader does when its connection is lost, so that it can't know whether it still leads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum InDoubt {
-    /// Continue until the session is lost. This is safe if the term is used for fencing.
-    #[default]
-    Continue,
-    /// Stop immediately and resign.
-    Stop,
-}
-
 /// How a leader's term ended.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LeadershipOutcome<T> {
     /// The work finished with this result, and the leader then resigned.
     Finished(T),
-    /// The leadership was lost, and the work was cancelled.
+    /// The leadership was lost or in doubt, and the work was cancelled.
     Lost(Lost),
-    /// The connection was lost, and the work was cancelled because of [`InDoubt::Stop`].
-    Disconnected,
 }
 
 /// A candidate that leads for a while, hands over, and can be elected again. Curator:
@@ -138,7 +130,6 @@ pub enum LeadershipOutcome<T> {
 #[derive(Clone, Debug)]
 pub struct Candidate {
     wait_queue: WaitQueue,
-    in_doubt: InDoubt,
 }
 
 impl Candidate {
@@ -146,25 +137,19 @@ impl Candidate {
     /// server.
     #[must_use]
     pub fn new(client: &Client, path: &str, id: &str) -> Self {
-        Self::with_options(client, path, options_with_id(id), InDoubt::default())
+        Self::with_options(client, path, options_with_id(id))
     }
 
     /// Like [`Candidate::new`], with custom node names and ACL; `identifier` is the candidate's id.
     #[must_use]
-    pub fn with_options(
-        client: &Client,
-        path: &str,
-        options: ContenderOptions,
-        in_doubt: InDoubt,
-    ) -> Self {
+    pub fn with_options(client: &Client, path: &str, options: ContenderOptions) -> Self {
         Self {
             wait_queue: WaitQueue::new(client, path, options, LOCK),
-            in_doubt,
         }
     }
 
-    /// Waits until this candidate leads, runs `work`, and then hands over. If the leadership is
-    /// lost, `work` is dropped at its current await point.
+    /// Waits until this candidate leads, runs `work` with [`LockGuard::while_held`], and then hands
+    /// over.
     ///
     /// # Errors
     /// Like [`super::Lock::acquire`].
@@ -172,32 +157,15 @@ impl Candidate {
         &self,
         work: impl AsyncFnOnce(&LockGuard) -> T,
     ) -> Result<LeadershipOutcome<T>> {
-        let leadership = LockGuard(self.wait_queue.acquire(WaitFor::Everybody).await?);
-        let outcome = {
-            let end = async {
-                match self.in_doubt {
-                    InDoubt::Continue => LeadershipOutcome::Lost(leadership.lost().await),
-                    InDoubt::Stop => {
-                        let lost = pin!(leadership.lost());
-                        match select(lost, pin!(leadership.in_doubt())).await {
-                            Either::Left((lost, _)) => LeadershipOutcome::Lost(lost),
-                            Either::Right(((), _)) => LeadershipOutcome::Disconnected,
-                        }
-                    }
-                }
-            };
-            match select(pin!(end), pin!(work(&leadership))).await {
-                Either::Left((end, _)) => end,
-                Either::Right((value, _)) => LeadershipOutcome::Finished(value),
+        let leadership = LockGuard::acquire(&self.wait_queue, WaitFor::Everybody).await?;
+        let work = async { work(&leadership).await };
+        match leadership.while_held(work).await {
+            Ok(value) => {
+                leadership.release().await?;
+                Ok(LeadershipOutcome::Finished(value))
             }
-        };
-        match &outcome {
-            LeadershipOutcome::Lost(_) => {}
-            LeadershipOutcome::Finished(_) | LeadershipOutcome::Disconnected => {
-                leadership.release().await?
-            }
+            Err(lost) => Ok(LeadershipOutcome::Lost(lost)),
         }
-        Ok(outcome)
     }
 
     /// Asks the leader, if there is one, to hand over; see [`LockGuard::asked_to_release`]. The

@@ -20,12 +20,14 @@ use super::wait_queue::{Contender, ContenderOptions, WaitFor, WaitQueue};
 /// `<uuid>__rlock__<sequence>` and `<uuid>__lock__<sequence>`.
 ///
 /// ```no_run
+/// # async fn update_catalogue() {}
 /// # async fn example(client: roo_client::Client) -> roo_client::Result<()> {
 /// use roo_client::recipes::RwLock;
 /// let lock = RwLock::new(&client, "/locks/catalogue");
 /// let reader = lock.read().await?;
 /// reader.release().await?;
 /// let writer = lock.write().await?;
+/// writer.while_held(update_catalogue()).await?;
 /// writer.release().await
 /// # }
 /// ```
@@ -57,10 +59,7 @@ impl RwLock {
     /// # Errors
     /// Like [`super::Lock::acquire`].
     pub async fn read(&self) -> Result<LockGuard> {
-        self.readers
-            .acquire(WaitFor::Exclusive)
-            .await
-            .map(LockGuard)
+        LockGuard::acquire(&self.readers, WaitFor::Exclusive).await
     }
 
     /// Acquires the lock for writing: waits until there is no earlier reader or writer.
@@ -68,10 +67,7 @@ impl RwLock {
     /// # Errors
     /// Like [`super::Lock::acquire`].
     pub async fn write(&self) -> Result<LockGuard> {
-        self.writers
-            .acquire(WaitFor::Everybody)
-            .await
-            .map(LockGuard)
+        LockGuard::acquire(&self.writers, WaitFor::Everybody).await
     }
 
     /// Acquires the lock for reading if no writer holds it or waits for it.
@@ -79,8 +75,7 @@ impl RwLock {
     /// # Errors
     /// Like [`super::Lock::acquire`].
     pub async fn try_read(&self) -> Result<Option<LockGuard>> {
-        let ticket = self.readers.try_acquire(WaitFor::Exclusive).await?;
-        Ok(ticket.map(LockGuard))
+        LockGuard::try_acquire(&self.readers, WaitFor::Exclusive).await
     }
 
     /// Acquires the lock for writing if nobody holds it or waits for it.
@@ -88,8 +83,7 @@ impl RwLock {
     /// # Errors
     /// Like [`super::Lock::acquire`].
     pub async fn try_write(&self) -> Result<Option<LockGuard>> {
-        let ticket = self.writers.try_acquire(WaitFor::Everybody).await?;
-        Ok(ticket.map(LockGuard))
+        LockGuard::try_acquire(&self.writers, WaitFor::Everybody).await
     }
 
     /// Lists the holders and the waiting contenders, both readers and writers, in order.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 use super::inspect::{LEASES, LOCKS};
-use super::lock::Lock;
+use super::lock::{Lock, LockGuard};
 use super::names::{KAZOO_LOCK, LEASE, Layout, child, parse_name};
 use super::outcome::{
     await_either_watch, await_watch, bad_data, ensure_directory, ensure_node, has_kind,
@@ -38,10 +38,12 @@ use super::wait_queue::{ContenderOptions, Lost, Ticket, WaitQueue};
 /// permits in decimal, and the lock next to it at `<path>-__lock__`.
 ///
 /// ```no_run
+/// # async fn export() {}
 /// # async fn example(client: roo_client::Client) -> roo_client::Result<()> {
 /// use roo_client::recipes::Semaphore;
 /// let semaphore = Semaphore::new(&client, "/limits/export", 3);
 /// let lease = semaphore.acquire().await?;
+/// lease.while_held(export()).await?;
 /// lease.release().await
 /// # }
 /// ```
@@ -130,7 +132,7 @@ impl Semaphore {
             let mut ticket = self.create_lease_node().await?;
             if self.await_permit(&ticket).await? {
                 lock.release().await?;
-                return Ok(self.lease(ticket));
+                return self.lease(ticket).await;
             }
             ticket.mark_deleted();
         }
@@ -149,7 +151,7 @@ impl Semaphore {
         let (permits, _) = self.permits().await?;
         let (children, _) = self.list_leases().await?;
         let lease = if has_enough_permits(&children, ticket.name(), permits) == Some(true) {
-            Some(self.lease(ticket))
+            Some(self.lease(ticket).await?)
         } else {
             ticket.leave().await?;
             None
@@ -169,11 +171,11 @@ impl Semaphore {
         Ok(children.names.len().min(permits))
     }
 
-    fn lease(&self, ticket: Ticket) -> Lease {
-        Lease {
-            ticket,
+    async fn lease(&self, ticket: Ticket) -> Result<Lease> {
+        Ok(Lease {
+            guard: LockGuard::confirm(ticket).await?,
             semaphore: self.clone(),
-        }
+        })
     }
 
     async fn create_lease_node(&self) -> Result<Ticket> {
@@ -306,7 +308,7 @@ async fn await_watches(watch: OneshotWatch, other: Option<OneshotWatch>, path: &
 #[derive(Debug)]
 #[must_use = "dropping a lease releases it"]
 pub struct Lease {
-    ticket: Ticket,
+    guard: LockGuard,
     semaphore: Semaphore,
 }
 
@@ -314,18 +316,18 @@ impl Lease {
     /// The zxid that created the lease's node.
     #[must_use]
     pub fn fencing_token(&self) -> Zxid {
-        self.ticket.token()
+        self.guard.fencing_token()
     }
 
     /// The path of the lease's node.
     #[must_use]
     pub fn path(&self) -> String {
-        self.ticket.path()
+        self.guard.path()
     }
 
     /// Adds a check to `multi`, so that it only takes effect while the lease is held.
     pub fn fence(&self, multi: crate::Multi) -> crate::Multi {
-        self.ticket.fence(multi)
+        self.guard.fence(multi)
     }
 
     /// Syncs with the ensemble, and checks whether the lease is still held.
@@ -333,18 +335,25 @@ impl Lease {
     /// # Errors
     /// Like `sync` and `exists`.
     pub async fn is_held(&self) -> Result<bool> {
-        self.ticket.is_held().await
+        self.guard.is_held().await
     }
 
-    /// Waits until the lease is lost, and returns the reason.
+    /// Runs `work` while the lease is surely held, and returns its result.
+    ///
+    /// # Errors
+    /// Like [`LockGuard::while_held`].
+    pub async fn while_held<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
+        self.guard.while_held(work).await
+    }
+
+    /// The lease of the session that holds this permit.
+    pub const fn session_lease(&self) -> &crate::SessionLease {
+        self.guard.session_lease()
+    }
+
+    /// Waits until the lease is lost or in doubt, like [`LockGuard::lost`].
     pub async fn lost(&self) -> Lost {
-        self.ticket.lost().await
-    }
-
-    /// Waits until the connection is lost. From then on, the lease may be lost without this process
-    /// noticing.
-    pub async fn in_doubt(&self) {
-        self.ticket.await_disconnect().await;
+        self.guard.lost().await
     }
 
     /// Waits until the number of permits has been reduced and this lease is one of the newest
@@ -353,7 +362,7 @@ impl Lease {
     /// # Errors
     /// If the session or the lease is lost.
     pub async fn asked_to_release(&self) -> Result<()> {
-        let name = self.ticket.name();
+        let name = self.guard.ticket.name();
         if matches!(self.semaphore.permits, Permits::Fixed(_)) {
             return std::future::pending().await;
         }
@@ -376,8 +385,8 @@ impl Lease {
     /// Returns the lease, and waits until the servers have confirmed it.
     ///
     /// # Errors
-    /// Like [`super::LockGuard::release`].
+    /// Like [`LockGuard::release`].
     pub async fn release(self) -> Result<()> {
-        self.ticket.leave().await
+        self.guard.release().await
     }
 }

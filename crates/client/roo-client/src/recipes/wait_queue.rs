@@ -10,12 +10,12 @@ use bytes::Bytes;
 
 use crate::Acl;
 use crate::error::none_if_missing;
-use crate::{Client, ErrorKind, Multi, Result, SessionState, Version, Zxid, acls};
+use crate::{Client, ErrorKind, Multi, OneshotWatch, Result, Version, Zxid, acls};
 
 use super::names::{Kind, Layout, child, hex, parse_name};
 use super::outcome::{
     self, CreatedNode, await_watch, create_ephemeral, create_sequential, delete, has_kind,
-    is_connection_loss, retry_on_disconnect, stat_if_owned, sync_with_leader,
+    retry_on_disconnect, stat_if_owned, sync_with_leader,
 };
 
 /// The name, data and permissions of a contender's node.
@@ -80,6 +80,9 @@ pub struct Contender {
 pub enum Lost {
     /// The session ended, and its ephemeral nodes were deleted.
     Session,
+    /// No quorum has confirmed the session in time, so it may expire at any moment. If it survives,
+    /// the node is still held.
+    InDoubt,
     /// Someone else deleted the node.
     Deleted,
     /// This client was closed.
@@ -93,6 +96,7 @@ impl From<Lost> for crate::Error {
     fn from(lost: Lost) -> Self {
         let kind = match lost {
             Lost::Session => ErrorKind::SessionExpired,
+            Lost::InDoubt => ErrorKind::ConnectionLoss,
             Lost::Deleted => ErrorKind::NoNode,
             Lost::Closed => ErrorKind::Closed,
             Lost::Unknown(error) => return error,
@@ -101,20 +105,41 @@ impl From<Lost> for crate::Error {
     }
 }
 
+impl Lost {
+    /// The loss that made a call fail.
+    pub(super) fn of(error: crate::Error) -> Self {
+        if has_kind(&error, &ErrorKind::Closed) {
+            Self::Closed
+        } else if error.session_lost() {
+            Self::Session
+        } else {
+            Self::Unknown(error)
+        }
+    }
+}
+
+/// Watches the node that the zxid `token` created, unless it's gone.
+pub(super) async fn watch_node(
+    client: &Client,
+    path: &str,
+    token: Zxid,
+) -> Result<OneshotWatch, Lost> {
+    match retry_on_disconnect(|| client.exists_and_watch(path)).await {
+        Ok((Some(stat), watch)) if stat.czxid == token.0 => Ok(watch),
+        Ok(_) => Err(Lost::Deleted),
+        Err(error) => Err(Lost::of(error)),
+    }
+}
+
 /// Waits until the node that the zxid `token` created is gone, and returns the reason.
 pub(super) async fn await_loss(client: &Client, path: &str, token: Zxid) -> Lost {
     loop {
-        let ended = match client.exists_and_watch(path).await {
-            Ok((Some(stat), watch)) if stat.czxid == token.0 => await_watch(watch, path).await,
-            Ok(_) => return Lost::Deleted,
-            Err(error) => Err(error),
+        let fired = match watch_node(client, path, token).await {
+            Ok(watch) => await_watch(watch, path).await,
+            Err(lost) => return lost,
         };
-        match ended {
-            Err(error) if has_kind(&error, &ErrorKind::Closed) => return Lost::Closed,
-            Err(error) if error.session_lost() => return Lost::Session,
-            Err(error) if is_connection_loss(&error) => {}
-            Err(error) => return Lost::Unknown(error),
-            Ok(()) => {}
+        if let Err(error) = fired {
+            return Lost::of(error);
         }
     }
 }
@@ -170,6 +195,8 @@ impl WaitQueue {
 
     /// Joins the end of the queue.
     pub(super) async fn join(&self) -> Result<Ticket> {
+        // A renewal that goes out with the create saves the holder a round trip.
+        let _lease = self.client.session_lease();
         let prefix = self
             .options
             .layout
@@ -257,7 +284,7 @@ impl WaitQueue {
 /// its creation is still pending.
 #[derive(Debug)]
 pub(super) struct Ticket {
-    client: Client,
+    pub(super) client: Client,
     directory: String,
     prefix: String,
     created: Option<CreatedNode>,
@@ -310,24 +337,6 @@ impl Ticket {
         let path = self.path();
         sync_with_leader(&self.client, &path).await?;
         Ok(stat_if_owned(&self.client, &path).await?.is_some())
-    }
-
-    /// Waits until the ticket's node is lost, and returns the reason.
-    pub(super) async fn lost(&self) -> Lost {
-        await_loss(&self.client, &self.path(), self.token()).await
-    }
-
-    /// Waits until the connection is lost. From then on, the node may be deleted without this
-    /// process noticing.
-    pub(super) async fn await_disconnect(&self) {
-        let mut events = self.client.session_events();
-        let mut state = self.client.state();
-        while state == SessionState::Connected {
-            match events.next().await {
-                Some(next) => state = next,
-                None => return,
-            }
-        }
     }
 
     /// Waits until another process asks us to release the lock. Fails if the ticket's node is lost.

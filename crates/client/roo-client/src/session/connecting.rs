@@ -41,6 +41,10 @@ pub(super) struct Connecting {
     preferred: Option<SocketAddr>,
     /// The deadline for the first connection.
     first_connection_deadline: Time,
+    /// When the current attempt began, or the last one. Its handshake was sent later.
+    attempt_began: Time,
+    /// How long the last successful attempt took.
+    last_attempt: Duration,
     /// Probes for a server with a quorum so far; the pauses between them grow with this number.
     probes: u32,
     next_probe_index: usize,
@@ -59,6 +63,8 @@ impl Connecting {
             last: None,
             preferred: None,
             first_connection_deadline,
+            attempt_began: Time(0),
+            last_attempt: Duration::ZERO,
             probes: 0,
             next_probe_index: 0,
         }
@@ -104,6 +110,7 @@ impl Session {
             return;
         };
         let link = self.new_link();
+        self.connecting.attempt_began = now;
         self.phase = Phase::AwaitLink {
             link,
             address,
@@ -120,7 +127,9 @@ impl Session {
         }
         let addresses = u32::try_from(self.connecting.round.len().max(1)).unwrap_or(u32::MAX);
         let share = (self.status.timeout / addresses).max(Duration::from_millis(200));
-        self.options.connect_timeout.min(share)
+        let urgent = self.urgent_limits(self.connecting.last_attempt);
+        let limit = urgent.map_or(share, |(attempt, _)| attempt.min(share));
+        self.options.connect_timeout.min(limit)
     }
 
     fn round_failed(&mut self, now: Time, effects: &mut Vec<Effect>) {
@@ -140,6 +149,9 @@ impl Session {
         let mut pause = doubled.min(self.options.backoff.max);
         if !is_first_connection {
             pause = pause.min(self.status.timeout / 6);
+        }
+        if let Some((_, limit)) = self.urgent_limits(self.connecting.last_attempt) {
+            pause = pause.min(limit);
         }
         let max_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
         let pause = Duration::from_millis(max_ms - self.rng.u64(..=max_ms / 2));
@@ -173,7 +185,7 @@ impl Session {
         self.attempt_failed(now, why, effects);
     }
 
-    pub(super) fn on_link_opened(&mut self, now: Time, link: LinkId, effects: &mut Vec<Effect>) {
+    pub(super) fn on_link_opened(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
         match self.phase {
             Phase::AwaitLink {
                 link: awaited,
@@ -185,7 +197,6 @@ impl Session {
                     address,
                     until,
                 };
-                self.last_sent = now;
                 let mut frame = Vec::new();
                 self.connect_request().encode_frame(&mut frame);
                 let frame = Bytes::from(frame);
@@ -358,6 +369,9 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         self.phase = Phase::Connected { link, address };
+        let began = self.connecting.attempt_began;
+        self.lease.on_connected(now, began);
+        self.connecting.last_attempt = Duration::from_millis(now.millis_since(began));
         self.connecting.failed_rounds = 0;
         self.connecting.last = Some(address);
         self.connecting.failures.clear();
@@ -370,7 +384,7 @@ impl Session {
         self.connecting.probes = 0;
         self.next_probe = read_only.then(|| now.after(self.options.backoff.first));
         self.publish_status(effects);
-        self.send_initial_requests(now, effects);
+        self.send_initial_requests(effects);
     }
 
     pub(super) fn drop_connection(&mut self, now: Time, link: LinkId, effects: &mut Vec<Effect>) {
@@ -395,6 +409,7 @@ impl Session {
         self.phase = Phase::AwaitBackOff {
             until: now.after(pause),
         };
+        self.mark_renewal_due(effects);
         self.change_state(SessionState::Disconnected, effects);
         let why = ErrorKind::ConnectionLoss;
         self.fail_or_requeue_sent(&Failure { why, sent: true }, effects);

@@ -8,7 +8,6 @@
 
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed;
-use roo_proto::ids::Time;
 use roo_proto::op_code;
 use roo_proto::pages;
 use roo_proto::request::{Request, RequestHeader};
@@ -88,7 +87,7 @@ fn group_of(call: &Call) -> Option<Group> {
 impl Session {
     /// Takes the next call from the queue, unless the session must first find out whether the
     /// server has the operation.
-    pub(super) fn next_call(&mut self, now: Time, effects: &mut Vec<Effect>) -> Option<NextCall> {
+    pub(super) fn next_call(&mut self, effects: &mut Vec<Effect>) -> Option<NextCall> {
         let call = self.queue.pop_front()?;
         let Some(group) = group_of(&call) else {
             return Some(NextCall::Send(call));
@@ -108,13 +107,13 @@ impl Session {
             support @ Support::Unknown => {
                 *support = Support::Probing;
                 self.queue.push_front(call);
-                self.probe_support(group, now, effects);
+                self.probe_support(group, effects);
                 NextCall::Wait
             }
         })
     }
 
-    fn probe_support(&mut self, group: Group, now: Time, effects: &mut Vec<Effect>) {
+    fn probe_support(&mut self, group: Group, effects: &mut Vec<Effect>) {
         let path = match group {
             Group::Keeper => "/keeper/feature_flags",
             Group::RooKeeper => pages::ANNOUNCEMENT,
@@ -130,12 +129,11 @@ impl Session {
             xid,
             kind: RequestKind::Extensions(group),
         });
-        self.send(now, frame(&request, xid), effects);
+        self.send(frame(&request, xid), effects);
     }
 
     pub(super) fn on_extensions(
         &mut self,
-        now: Time,
         group: Group,
         err: ErrorCode,
         effects: &mut Vec<Effect>,
@@ -145,6 +143,6 @@ impl Session {
         } else {
             Support::Unsupported
         };
-        self.send_queued(now, effects);
+        self.send_queued(effects);
     }
 }

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use roo_proto::ids::Time;
 
+use super::lease::LeaseStage;
 use super::requests::complete;
 use super::sent::{RequestKind, Sent};
 use super::{Call, Effect, Event, Failure, Notice, OnLoss, Phase, Reply, Session};
@@ -47,6 +48,7 @@ impl Session {
                 }
                 RequestKind::SetWatches { .. }
                 | RequestKind::Extensions(_)
+                | RequestKind::Renewal
                 | RequestKind::FireAndForget => {}
             }
         }
@@ -144,6 +146,7 @@ impl Session {
         self.status.server = None;
         self.status.end = Some(why.clone());
         self.status.state = state;
+        self.status.lease.stage = LeaseStage::Expired;
         self.publish_status(effects);
         for Sent { kind, .. } in std::mem::take(&mut self.sent) {
             if let RequestKind::Call { id, .. } = kind {

@@ -63,7 +63,6 @@ impl Session {
             LoginStep::Send { token, is_last } => {
                 let xid = self.allocate_xid();
                 self.login_sent = Some(LoginSent { xid, is_last });
-                self.last_sent = now;
                 let frame = frame(&Request::Sasl { token: &token.0 }, xid);
                 effects.push(Effect::Send { link, frame });
             }

@@ -73,10 +73,14 @@ impl Session {
                     self.drop_connection(now, link, effects);
                 }
             }
-            XID_PING => self.mark_events_received(header.zxid),
+            XID_PING => {
+                self.mark_events_received(header.zxid);
+                self.on_ping_reply(now);
+            }
             XID_AUTH => self.on_auth_reply(header.err, effects),
             _ => {
                 self.mark_events_received(header.zxid);
+                self.lease.on_progress(now);
                 match self.take_sent(header) {
                     Some(sent) => self.on_reply(now, header, body, sent, effects),
                     None => self.drop_connection(now, link, effects),
@@ -177,7 +181,7 @@ impl Session {
                 let is_watching = watch.is_some_and(|watch| self.set_watch(header.err, *watch));
                 if let Some(watcher) = watcher {
                     if is_watching && !is_awaited {
-                        self.on_unwatch(now, watcher, effects);
+                        self.on_unwatch(watcher, effects);
                     }
                 }
                 if let (Some(unwatch), ErrorCode::OK) = (unwatch, header.err) {
@@ -217,13 +221,17 @@ impl Session {
                     Some(link) if is_unknown_op || login_required.is_some() => {
                         self.drop_connection(now, link, effects);
                     }
-                    _ => self.send_queued(now, effects),
+                    _ => self.send_queued(effects),
                 }
             }
             RequestKind::SetWatches { gap_watchers } => {
                 self.on_watches_set(header, gap_watchers, effects)
             }
-            RequestKind::Extensions(group) => self.on_extensions(now, group, header.err, effects),
+            RequestKind::Extensions(group) => self.on_extensions(group, header.err, effects),
+            RequestKind::Renewal => {
+                self.on_renewal_reply(now, &body, effects);
+                self.send_queued(effects);
+            }
             RequestKind::FireAndForget => {}
             RequestKind::Close => {
                 self.on_close_reply(effects);
@@ -306,7 +314,7 @@ impl Session {
                 };
                 complete(id, Err(Failure { why, sent: true }), effects);
                 self.prune_deadlines();
-                self.send_queued(now, effects);
+                self.send_queued(effects);
             }
             _ => self.drop_connection(now, link, effects),
         }

@@ -1,9 +1,9 @@
-//! What a client's session sends to the server: the application's calls, authentication, pings, and
+//! What a client's session sends to the server: the application's calls, authentication, and
 //! the watches that it sets again after a reconnect.
 
 use bytes::Bytes;
 use roo_proto::ids::{SessionId, Time, Zxid};
-use roo_proto::reply::{XID_AUTH, XID_PING, XID_REPLAY_WATCHES};
+use roo_proto::reply::{XID_AUTH, XID_REPLAY_WATCHES};
 use roo_proto::request::Request;
 
 use super::extensions::{Extensions, NextCall};
@@ -15,15 +15,12 @@ use super::{
 use crate::error::ErrorKind;
 use crate::state::SessionState;
 
-/// The longest interval between pings on an idle connection. Java: `MAX_SEND_PING_INTERVAL`.
-const PING_INTERVAL_MAX_MS: u64 = 10_000;
-
 impl Session {
     /// Starts using a new connection: authenticates, sets the watches again, then sends the queued
     /// calls.
-    pub(super) fn send_initial_requests(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    pub(super) fn send_initial_requests(&mut self, effects: &mut Vec<Effect>) {
         for index in 0..self.auths.len() {
-            self.send_auth(now, index, effects);
+            self.send_auth(index, effects);
         }
         self.extensions = Extensions::default();
         self.watches.begin_gap();
@@ -42,29 +39,29 @@ impl Session {
                 xid: XID_REPLAY_WATCHES,
                 kind,
             });
-            self.send(now, frame, effects);
+            self.send(frame, effects);
         }
-        self.send_queued(now, effects);
+        self.send_queued(effects);
     }
 
     /// Sends queued calls, up to the limit of calls in flight.
-    pub(super) fn send_queued(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    pub(super) fn send_queued(&mut self, effects: &mut Vec<Effect>) {
         if self.link().is_none() {
             return;
         }
         while self.sent.len() < self.options.max_in_flight.max(1) {
-            let Some(next) = self.next_call(now, effects) else {
+            let Some(next) = self.next_call(effects) else {
                 break;
             };
             match next {
-                NextCall::Send(call) => self.send_call(now, call, effects),
+                NextCall::Send(call) => self.send_call(call, effects),
                 NextCall::Failed => {}
                 NextCall::Wait => return,
             }
         }
         let is_close_unsent = self.closing.as_ref().is_some_and(|c| !c.is_sent);
         if is_close_unsent && self.queue.is_empty() {
-            self.send_close(now, effects);
+            self.send_close(effects);
         }
     }
 
@@ -75,9 +72,8 @@ impl Session {
         }
     }
 
-    pub(super) fn send(&mut self, now: Time, frame: Bytes, effects: &mut Vec<Effect>) {
+    pub(super) fn send(&mut self, frame: Bytes, effects: &mut Vec<Effect>) {
         if let Some(link) = self.link() {
-            self.last_sent = now;
             effects.push(Effect::Send { link, frame });
         }
     }
@@ -103,21 +99,20 @@ impl Session {
             }
         }
         self.queue.push_back(call);
-        self.send_queued(now, effects);
+        self.send_queued(effects);
     }
 
-    fn send_call(&mut self, now: Time, call: Call, effects: &mut Vec<Effect>) {
+    fn send_call(&mut self, call: Call, effects: &mut Vec<Effect>) {
         // A repeated call gets a new xid. Xids only grow, so the server can't confuse the call with
         // an earlier one.
         let xid = self.allocate_xid();
         let (sent, frame) = call.send(xid, &mut self.frames);
         self.sent.push_back(sent);
-        self.send(now, frame, effects);
+        self.send(frame, effects);
     }
 
     pub(super) fn on_authenticate(
         &mut self,
-        now: Time,
         call: Option<CallId>,
         scheme: &str,
         data: Secret,
@@ -125,11 +120,11 @@ impl Session {
     ) {
         self.auths.push(Auth::new(scheme, data, call));
         if self.link().is_some() {
-            self.send_auth(now, self.auths.len() - 1, effects);
+            self.send_auth(self.auths.len() - 1, effects);
         }
     }
 
-    fn send_auth(&mut self, now: Time, index: usize, effects: &mut Vec<Effect>) {
+    fn send_auth(&mut self, index: usize, effects: &mut Vec<Effect>) {
         let Some(auth) = self.auths.get(index) else {
             return;
         };
@@ -139,7 +134,7 @@ impl Session {
         };
         let frame = frame(&request, XID_AUTH);
         self.auths_sent.push_back(index);
-        self.send(now, frame, effects);
+        self.send(frame, effects);
     }
 
     /// Handles a dropped call: it is removed from the queue if it hasn't been sent.
@@ -163,7 +158,7 @@ impl Session {
     }
 
     /// Handles a dropped watch: it is removed on the server too, unless another watcher needs it.
-    pub(super) fn on_unwatch(&mut self, now: Time, watcher: WatcherId, effects: &mut Vec<Effect>) {
+    pub(super) fn on_unwatch(&mut self, watcher: WatcherId, effects: &mut Vec<Effect>) {
         match self.watches.remove(watcher) {
             Removed::OthersLeft | Removed::Unknown => {}
             Removed::Last(watch_kind, path) => {
@@ -179,7 +174,7 @@ impl Session {
                         xid,
                         kind: RequestKind::FireAndForget,
                     });
-                    self.send(now, frame, effects);
+                    self.send(frame, effects);
                 }
             }
         }
@@ -218,20 +213,21 @@ impl Session {
             closing.calls.extend(call);
             return;
         }
+        self.end_lease(effects);
         self.closing = Some(PendingClose {
             calls: call.into_iter().collect(),
             until: now.after(self.options.connect_timeout),
             is_sent: false,
         });
         if self.link().is_some() {
-            self.send_queued(now, effects);
+            self.send_queued(effects);
         } else if self.status.session == SessionId(0) {
             // No server knows this session, so there's nothing to close.
             self.end(SessionState::Closed, ErrorKind::Closed, effects);
         }
     }
 
-    fn send_close(&mut self, now: Time, effects: &mut Vec<Effect>) {
+    fn send_close(&mut self, effects: &mut Vec<Effect>) {
         let xid = self.allocate_xid();
         if let Some(closing) = &mut self.closing {
             closing.is_sent = true;
@@ -240,7 +236,7 @@ impl Session {
             xid,
             kind: RequestKind::Close,
         });
-        self.send(now, frame(&Request::CloseSession, xid), effects);
+        self.send(frame(&Request::CloseSession, xid), effects);
     }
 
     fn timeout_ms(&self) -> u64 {
@@ -255,19 +251,6 @@ impl Session {
                 .0
                 .saturating_add(self.timeout_ms() * 2 / 3),
         )
-    }
-
-    pub(super) fn ping_deadline(&self) -> Time {
-        let interval = (self.timeout_ms() / 3).min(PING_INTERVAL_MAX_MS);
-        Time(self.last_sent.0.saturating_add(interval))
-    }
-
-    pub(super) fn ping_if_idle(&mut self, now: Time, link: LinkId, effects: &mut Vec<Effect>) {
-        if self.ping_deadline() <= now {
-            self.last_sent = now;
-            let frame = frame(&Request::Ping, XID_PING);
-            effects.push(Effect::Send { link, frame });
-        }
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) enum RequestKind {
     },
     /// A read that finds out whether the server supports this group of protocol extensions.
     Extensions(Group),
+    /// A renewal of the session's lease.
+    Renewal,
     /// A request whose reply is ignored.
     FireAndForget,
     Close,

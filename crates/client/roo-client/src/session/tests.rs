@@ -13,6 +13,7 @@ use crate::options::{Backoff, Credentials};
 
 mod calls;
 mod connecting;
+mod lease;
 mod login;
 mod watching;
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use rustix::process::{Resource, Signal, getrlimit, setpriority_process, setrlimit};
 
-use super::{State, Status};
+use super::{Descendant, State, Status};
 use crate::{size_in, stat_fields};
 
 pub(super) const DESCRIPTORS: &str = "/proc/self/fd";
@@ -61,6 +61,43 @@ pub(super) fn all() -> Vec<u32> {
     pids.collect()
 }
 
+/// The /proc of another PID namespace has other numbers, which would name the wrong processes.
+fn has_own_proc() -> bool {
+    let own = fs::read_link("/proc/self").unwrap_or_default();
+    own.as_os_str() == std::process::id().to_string().as_str()
+}
+
+pub(super) fn all_with_parents() -> Vec<(u32, Descendant)> {
+    if !has_own_proc() {
+        return Vec::new();
+    }
+    all().into_iter().filter_map(with_parent).collect()
+}
+
+fn with_parent(pid: u32) -> Option<(u32, Descendant)> {
+    // The program's name needn't be UTF-8.
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
+    let fields = stat_fields(&stat)?;
+    let (parent, group) = (fields.get(1)?.parse().ok()?, fields.get(2)?.parse().ok()?);
+    Some((parent, Descendant { pid, group }))
+}
+
+pub(super) fn own_group() -> Option<u32> {
+    // `getpgrp` returns 0 for a group outside of our PID namespace, which rustix doesn't expect.
+    with_parent(std::process::id()).map(|(_, own)| own.group)
+}
+
+pub(super) fn leads_session() -> bool {
+    // `getsid` has the same problem as `getpgrp`.
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    stat_fields(&stat).is_none_or(|fields| fields.get(3).copied() == stat.split(' ').next())
+}
+
+pub(super) fn adopt_orphans() -> bool {
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok() && has_own_proc()
+}
+
 pub(super) fn arguments(pid: u32) -> Vec<OsString> {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let arguments = line.split_inclusive(|byte| *byte == 0);
@@ -78,6 +115,22 @@ pub(super) fn own_program() -> io::Result<PathBuf> {
         return Ok(link.into());
     }
     std::env::current_exe()
+}
+
+pub(super) fn open_for_writing(is_wanted: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
+    let descriptors = |pid| {
+        fs::read_dir(format!("/proc/{pid}/fd"))
+            .into_iter()
+            .flatten()
+    };
+    let links = all().into_iter().flat_map(descriptors).flatten();
+    let written = links.filter_map(|link| {
+        // Reading the link doesn't touch its target, which may be on a file system that hangs.
+        let target = fs::read_link(link.path()).ok().filter(|it| is_wanted(it))?;
+        // The link's own permissions show how the file was opened.
+        (!link.metadata().ok()?.permissions().readonly()).then_some(target)
+    });
+    written.collect()
 }
 
 pub(super) fn raise_descriptor_limit() -> io::Result<()> {

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use sysinfo::{
     Pid, Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind,
 };
 
-use super::{State, Status};
+use super::{Descendant, State, Status};
 
 pub(super) const DESCRIPTORS: &str = "/dev/fd";
 
@@ -50,7 +50,7 @@ pub(super) fn own_status() -> Option<Status> {
     status(std::process::id())
 }
 
-pub(super) fn all() -> Vec<u32> {
+fn map_all<T>(get: fn(&Process) -> Option<T>) -> Vec<T> {
     let Ok(mut system) = System::new() else {
         return Vec::new();
     };
@@ -59,7 +59,37 @@ pub(super) fn all() -> Vec<u32> {
         false,
         ProcessRefreshKind::nothing(),
     );
-    system.processes().keys().map(|pid| pid.as_u32()).collect()
+    system.processes().values().filter_map(get).collect()
+}
+
+pub(super) fn all() -> Vec<u32> {
+    map_all(|process| Some(process.pid().as_u32()))
+}
+
+pub(super) fn all_with_parents() -> Vec<(u32, Descendant)> {
+    map_all(|process| {
+        let (parent, pid) = (process.parent()?.as_u32(), process.pid().as_u32());
+        let group = group_of(pid)?;
+        Some((parent, Descendant { pid, group }))
+    })
+}
+
+pub(super) fn leads_session() -> bool {
+    rustix::process::getsid(None) == Ok(rustix::process::getpid())
+}
+
+pub(super) fn own_group() -> Option<u32> {
+    group_of(std::process::id())
+}
+
+fn group_of(pid: u32) -> Option<u32> {
+    let pid = rustix::process::Pid::from_raw(pid.try_into().ok()?)?;
+    let group = rustix::process::getpgid(Some(pid)).ok()?;
+    group.as_raw_pid().try_into().ok()
+}
+
+pub(super) fn adopt_orphans() -> bool {
+    false
 }
 
 pub(super) fn arguments(pid: u32) -> Vec<OsString> {
@@ -74,6 +104,10 @@ pub(super) fn working_directory(pid: u32) -> Option<PathBuf> {
 
 pub(super) fn own_program() -> io::Result<PathBuf> {
     std::env::current_exe()
+}
+
+pub(super) fn open_for_writing(_: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
+    Vec::new()
 }
 
 /// Raises the soft limit of open files. The hard limit is usually unlimited, but

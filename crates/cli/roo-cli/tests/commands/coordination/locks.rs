@@ -155,7 +155,7 @@ fn programs_stop_before_the_session_of_their_lock_can_expire() {
     );
     let script = "trap 'echo stopped; exit 0' TERM; echo held; sleep 1000 & wait";
     let words = lock(
-        &["--session-timeout", "10s", "--grace", "5s"],
+        &["--session-timeout", "10s", "--grace", "3s"],
         &["--", "sh", "-c", script],
     );
     let holder = Background::start(command(&proxy.address.to_string(), fixture.path(), &words));
@@ -169,7 +169,7 @@ fn programs_stop_before_the_session_of_their_lock_can_expire() {
     );
     holder
         .ended()
-        .refused(4, "lock /locks/a: no server answers");
+        .refused(4, "lock /locks/a: no quorum has confirmed the session");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn programs_that_ignore_the_signal_are_killed_when_no_server_answers() {
     fixture.kill();
     let output = holder.ended();
     assert!(!stopped.exists(), "the program was killed too late");
-    output.refused(4, "lock /locks/a: no server answers");
+    output.refused(4, "lock /locks/a: no quorum has confirmed the session");
     assert_eq!(output.out, "");
     control.ended();
     assert!(stopped.exists());

@@ -1,5 +1,4 @@
 use super::fixture;
-use crate::support::Background;
 
 #[test]
 fn many_processes_count_exactly() {
@@ -43,6 +42,29 @@ fn counters_can_be_increased_set_and_read() {
 }
 
 #[test]
+fn a_value_that_may_have_another_encoding_is_neither_read_nor_changed() {
+    let fixture = fixture();
+    for (number, text) in ["12345678", "-1234567", "password", "1234567\n", "5"]
+        .iter()
+        .enumerate()
+    {
+        let path = format!("/{number}");
+        fixture.ok(&["create", &path]);
+        fixture.ok(&["set", &path, "--", text]);
+        for change in [&["+1"][..], &["=1"], &[]] {
+            fixture.fails(&[&["counter", &path], change].concat(), 1, "use --encoding");
+        }
+        assert_eq!(fixture.ok(&["get", &path]).out.trim(), text.trim());
+    }
+    assert_eq!(
+        fixture
+            .ok(&["counter", "/0", "+1", "--encoding=decimal"])
+            .out,
+        "12345679\n"
+    );
+}
+
+#[test]
 fn waiting_for_creation_value_and_deletion_of_a_node_works() {
     let fixture = fixture();
     let comes = fixture.run(&["wait-for", "/w"]);
@@ -67,23 +89,4 @@ fn waiting_for_creation_value_and_deletion_of_a_node_works() {
     }
     let output = fixture.roo(&["wait-for", "/", "--gone", "--timeout", "0", "--json"]);
     output.refused(124, "\"exit\":124");
-}
-
-#[test]
-fn waiting_ends_with_the_session() {
-    let mut fixture = fixture();
-    fixture.ok(&["create", "/w"]);
-    let script = "echo waits; exec \"$ROO\" -s \"$AT\" wait-for /w --gone --session-timeout 1s";
-    let mut command = std::process::Command::new("sh");
-    command
-        .args(["-c", script])
-        .env("ROO", env!("CARGO_BIN_EXE_roo"));
-    command.env("AT", &fixture.hosts);
-    let waits = Background::start(command);
-    assert_eq!(waits.line(), "waits");
-    fixture.kill();
-    let output = waits.ended();
-    // The command may not have been connected yet.
-    assert!(matches!(output.code, Some(3 | 4)), "{output:?}");
-    assert_eq!(output.err.trim_end().lines().count(), 1, "{output:?}");
 }

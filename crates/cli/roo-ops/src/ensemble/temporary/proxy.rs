@@ -275,7 +275,7 @@ impl State {
         let session = connection.session;
         if op == op_code::CLOSE_SESSION {
             self.sessions.remove(&session.unwrap_or_default());
-        } else if op_code::is_write(op) {
+        } else if op_code::is_write(op) && !roo_proto::request::is_renewal(op, body) {
             let armed = self.pending_faults.iter();
             let matching = armed.filter(|(_, fault)| fault.matches(session, op, body));
             let faults: Vec<u64> = matching.map(|(id, _)| *id).collect();

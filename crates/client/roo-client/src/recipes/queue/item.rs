@@ -90,7 +90,8 @@ impl Item {
         self.unlock_on_drop = false;
     }
 
-    /// Waits until the lock is lost, and returns the reason.
+    /// Waits until the lock is lost, and returns the reason. Another consumer may have the item by
+    /// then; [`Item::fence`] lets only one of them complete it.
     pub async fn lost(&self) -> Lost {
         await_loss(&self.client, &self.lock, self.token).await
     }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roo_client::ErrorKind;
 use roo_client::recipes::{
-    Barrier, Candidate, ContenderOptions, DoubleBarrier, Group, InDoubt, Latch, Layout,
-    LeadershipOutcome, Lost, Semaphore,
+    Barrier, Candidate, ContenderOptions, DoubleBarrier, Group, Latch, Layout, LeadershipOutcome,
+    Lost, Semaphore,
 };
 use roo_proto::op_code;
 use roo_testkit::proxy::Fault;
@@ -164,26 +164,6 @@ async fn the_leaders_work_is_cancelled_when_leadership_is_lost() {
         leadership.unwrap(),
         LeadershipOutcome::Lost(Lost::Session)
     ));
-
-    let (client, second) = fixture.proxied().await;
-    let options = ContenderOptions::default();
-    let candidate = Candidate::with_options(&client, "/leader", options, InDoubt::Stop);
-    let (begun, begins) = oneshot::channel();
-    let waiting = candidate.run_as_leader(async |_| {
-        begun.send(()).unwrap();
-        std::future::pending::<()>().await;
-    });
-    let cut = async {
-        begins.await.unwrap();
-        second.cut();
-    };
-    let both = Box::pin(async { tokio::join!(waiting, cut) });
-    let (leadership, ()) = soon(both).await;
-    assert!(matches!(
-        leadership.unwrap(),
-        LeadershipOutcome::Disconnected
-    ));
-    children(&client, "/leader", 0).await;
     drop(proxy);
 }
 

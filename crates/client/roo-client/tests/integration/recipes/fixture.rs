@@ -6,11 +6,14 @@ use roo_client::{Backoff, Client, ErrorKind, Options};
 use roo_proto::op_code;
 use roo_server::testing::TestServer;
 use roo_testkit::proxy::{Fault, Proxy};
+use roo_testkit::random::Random;
 use roo_testkit::wait::wait_until;
 use roo_testkit::wire::{self, ConnectRequest};
 use tokio::task::JoinSet;
 
 use crate::support::{connect, soon};
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A server with the default session timeouts.
 pub(crate) struct Fixture(TestServer);
@@ -35,22 +38,26 @@ impl Fixture {
 
     /// Connects a client through a proxy.
     pub(crate) async fn proxied(&self) -> (Client, Proxy) {
-        let proxy = Proxy::start_for_clients(self.0.address).unwrap();
-        (connect(&proxy.address.to_string(), options()).await, proxy)
+        self.proxied_with_timeout(SESSION_TIMEOUT).await
     }
 
-    /// Like [`Fixture::proxied`], but every n-th write is lost: alternately its reply and its
-    /// request.
+    pub(crate) async fn proxied_with_timeout(&self, timeout: Duration) -> (Client, Proxy) {
+        let proxy = Proxy::start_for_clients(self.0.address).unwrap();
+        let options = options().with_session_timeout(timeout);
+        (connect(&proxy.address.to_string(), options).await, proxy)
+    }
+
+    /// Like [`Fixture::proxied`], but one write in `every` is lost: its reply or its request. They
+    /// are chosen at random, or the same one could be lost after each reconnection.
     pub(crate) async fn lossy(&self, every: usize) -> (Client, Proxy) {
         let (client, proxy) = self.proxied().await;
-        let mut writes = 0;
+        let mut random = Random::new(every as u64);
         proxy.inject_by(move |op| {
             if !op_code::is_write(op) || op == op_code::CLOSE_SESSION {
                 return None;
             }
-            writes += 1;
-            let fault = [Fault::DropRequest, Fault::DropReply][writes / every % 2];
-            (writes % every == 0).then_some(fault)
+            let fault = random.pick(&[Fault::DropRequest, Fault::DropReply]);
+            random.one_in(every).then_some(fault)
         });
         (client, proxy)
     }
@@ -91,7 +98,7 @@ pub(crate) async fn join<T: 'static>(tasks: JoinSet<T>) -> Vec<T> {
 
 fn options() -> Options {
     Options::default()
-        .with_session_timeout(Duration::from_secs(30))
+        .with_session_timeout(SESSION_TIMEOUT)
         .with_backoff(Backoff {
             first: Duration::from_millis(1),
             max: Duration::from_millis(20),

@@ -7,6 +7,8 @@ use roo_client::recipes::{ContenderOptions, Layout, Lock, Lost, RwLock};
 use roo_client::{ErrorKind, Multi, Version};
 use roo_proto::op_code;
 use roo_testkit::proxy::Fault;
+use roo_testkit::servers::pause;
+use roo_testkit::wait::SHORT_TIMEOUT;
 use tokio::task::JoinSet;
 
 use super::fixture::{Fixture, children, join, setup};
@@ -195,17 +197,58 @@ async fn a_holder_can_be_asked_to_release() {
 }
 
 #[tokio::test]
-async fn a_lost_connection_puts_the_lock_in_doubt_but_keeps_it() {
+async fn work_goes_on_through_a_lost_connection() {
     let fixture = Fixture::new();
     let (client, proxy) = fixture.proxied().await;
     let guard = Lock::new(&client, "/lock").acquire().await.unwrap();
-    let cut = async {
-        tokio::task::yield_now().await;
+    let work = async {
         proxy.cut();
+        guard.is_held().await.unwrap()
     };
-    soon(async { tokio::join!(guard.in_doubt(), cut) }).await;
-    assert!(soon(guard.is_held()).await.unwrap());
+    assert!(soon(guard.while_held(work)).await.unwrap());
     soon(guard.release()).await.unwrap();
+}
+
+#[tokio::test]
+async fn work_stops_before_the_next_holder_begins_although_its_server_answers_reads() {
+    let fixture = Fixture::new();
+    let (client, proxy) = fixture.proxied_with_timeout(SHORT_TIMEOUT).await;
+    let guard = Lock::new(&client, "/lock").acquire().await.unwrap();
+    // Like a server without a quorum, this one only fails to commit writes.
+    proxy.inject_by(|op| op_code::is_write(op).then_some(Fault::DropRequest));
+    let lost = soon(guard.while_held(std::future::pending::<()>())).await;
+    assert!(matches!(lost, Err(Lost::InDoubt)), "{lost:?}");
+    assert!(guard.session_lease().deadline() <= std::time::Instant::now());
+    proxy.inject_by(|_| None);
+    assert_eq!(soon(guard.while_held(async { 7 })).await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn work_neither_begins_without_the_lock_nor_continues_after_a_long_pause() {
+    let fixture = Fixture::new();
+    let (client, _proxy) = fixture.proxied_with_timeout(SHORT_TIMEOUT).await;
+    let guard = Lock::new(&client, "/lock").acquire().await.unwrap();
+    let work = async {
+        // This blocks the driver too, so it can't end the lease.
+        let deadline = guard.session_lease().deadline();
+        pause(deadline.saturating_duration_since(std::time::Instant::now()));
+        std::future::poll_fn(|cx| {
+            assert!(!guard.session_lease().is_valid());
+            cx.waker().wake_by_ref();
+            std::task::Poll::<()>::Pending
+        })
+        .await;
+    };
+    assert!(matches!(
+        soon(guard.while_held(work)).await,
+        Err(Lost::InDoubt)
+    ));
+
+    let client = fixture.client().await;
+    let guard = Lock::new(&client, "/other").acquire().await.unwrap();
+    client.delete(&guard.path(), Version::Any).await.unwrap();
+    let lost = guard.while_held(async { unreachable!() }).await;
+    assert!(matches!(lost, Err(Lost::Deleted)));
 }
 
 #[tokio::test]

@@ -1,44 +1,52 @@
-//! The directory of an ensemble and its file `ensemble.json`, which contains the servers, their
+//! The directory of an ensemble of `roo ensemble up`, and its file `ensemble.json`, which contains the servers, their
 //! ports, and the processes as they were last started.
 //!
 //! The system may reuse a process id, so a process is identified by its start time and arguments as
 //! well.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde::{Deserialize, Serialize};
 
 /// A process, identified by its id and start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Process {
-    pub(super) pid: i32,
+pub struct Process {
+    pub pid: i32,
     /// The start time of the process. The unit depends on the operating system.
-    pub(super) began: u64,
+    pub began: u64,
 }
 
 /// A server of the ensemble.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Server {
-    pub(super) id: u16,
-    pub(super) client_port: u16,
-    pub(super) peer_port: u16,
+pub struct Server {
+    pub id: u16,
+    pub client_port: u16,
+    pub peer_port: u16,
     /// The process as it was last started.
-    pub(super) process: Option<Process>,
+    pub process: Option<Process>,
 }
 
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ensemble {
+pub struct Ensemble {
     /// The `roo ensemble up` process that runs the servers.
-    pub(super) runner: Option<Process>,
-    pub(super) servers: Vec<Server>,
+    pub runner: Option<Process>,
+    pub servers: Vec<Server>,
+}
+
+impl Server {
+    /// The address for clients.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.client_port)
+    }
 }
 
 impl Ensemble {
-    pub(super) fn server(&self, id: u16) -> Result<&Server> {
+    pub fn server(&self, id: u16) -> Result<&Server> {
         let found = self.servers.iter().find(|server| server.id == id);
         found.with_context(|| {
             let ids: Vec<String> = self.servers.iter().map(|s| s.id.to_string()).collect();
@@ -52,35 +60,38 @@ impl Ensemble {
 
 /// The directory of a local ensemble, with `ensemble.json` and each server's data directory.
 #[derive(Clone, Debug)]
-pub(super) struct EnsembleDir {
+pub struct EnsembleDir {
     path: PathBuf,
 }
+
+/// The directory of the ensemble, unless the user names another one.
+pub const DEFAULT_DIR: &str = "ensemble";
 
 const STATE_FILE: &str = "ensemble.json";
 
 impl EnsembleDir {
     /// A directory that may not exist yet.
-    pub(super) fn new(path: &Path) -> Result<Self> {
+    pub fn new(path: &Path) -> Result<Self> {
         let path = std::path::absolute(path).with_context(|| path.display().to_string())?;
         Ok(Self { path })
     }
 
-    pub(super) fn display(&self) -> std::path::Display<'_> {
+    pub fn display(&self) -> std::path::Display<'_> {
         self.path.display()
     }
 
     /// A server's data directory.
-    pub(super) fn data_dir(&self, id: u16) -> PathBuf {
+    pub fn data_dir(&self, id: u16) -> PathBuf {
         self.path.join(id.to_string())
     }
 
     /// The directory of the certificates.
-    pub(super) fn certificate_dir(&self) -> PathBuf {
+    pub fn certificate_dir(&self) -> PathBuf {
         self.path.join("pki")
     }
 
     /// Reads `ensemble.json`; fails if there is none.
-    pub(super) fn load(&self) -> Result<Ensemble> {
+    pub fn load(&self) -> Result<Ensemble> {
         let found = self.load_if_present()?;
         found.with_context(|| {
             let path = self.display();
@@ -89,7 +100,7 @@ impl EnsembleDir {
     }
 
     /// Reads `ensemble.json`; `None` if the directory is missing or empty.
-    pub(super) fn load_if_present(&self) -> Result<Option<Ensemble>> {
+    pub fn load_if_present(&self) -> Result<Option<Ensemble>> {
         let file = self.path.join(STATE_FILE);
         match fs::read_to_string(&file) {
             Ok(text) => {
@@ -115,8 +126,19 @@ impl EnsembleDir {
         }
     }
 
+    /// Reads `ensemble.json` if this user runs the ensemble now. Files that a stopped ensemble has
+    /// left say nothing about the servers that the user means, and another user's could lead
+    /// credentials to that user's program.
+    pub fn load_if_running(&self) -> Option<Ensemble> {
+        let owner = fs::metadata(self.path.join(STATE_FILE)).ok()?.uid();
+        let state = self.load().ok().filter(|_| owner == geteuid().as_raw())?;
+        let is_running = state.runner.is_some_and(is_runner)
+            || state.servers.iter().any(|server| self.is_running(server));
+        is_running.then_some(state)
+    }
+
     /// Replaces `ensemble.json` atomically.
-    pub(super) fn save(&self, state: &Ensemble) -> Result<()> {
+    pub fn save(&self, state: &Ensemble) -> Result<()> {
         fs::create_dir_all(&self.path).with_context(|| self.display().to_string())?;
         let (file, new) = (
             self.path.join(STATE_FILE),
@@ -128,13 +150,13 @@ impl EnsembleDir {
     }
 
     /// Leaves a request for `roo ensemble up` to start a server.
-    pub(super) fn ask_to_start(&self, id: u16) -> Result<()> {
+    pub fn ask_to_start(&self, id: u16) -> Result<()> {
         let file = self.start_request_path(id);
         fs::write(&file, "").with_context(|| file.display().to_string())
     }
 
     /// Whether there was a request to start this server; deletes the request.
-    pub(super) fn take_request(&self, id: u16) -> bool {
+    pub fn take_request(&self, id: u16) -> bool {
         fs::remove_file(self.start_request_path(id)).is_ok()
     }
 
@@ -143,7 +165,7 @@ impl EnsembleDir {
     }
 
     /// Whether a server is running, as the recorded process and with its own data directory.
-    pub(super) fn is_running(&self, server: &Server) -> bool {
+    pub fn is_running(&self, server: &Server) -> bool {
         let dir = self.data_dir(server.id).display().to_string();
         server.process.is_some_and(|process| {
             let arguments = arguments_of(process);
@@ -153,7 +175,7 @@ impl EnsembleDir {
 }
 
 /// Whether the process is a running `roo ensemble up`.
-pub(super) fn is_runner(process: Process) -> bool {
+pub fn is_runner(process: Process) -> bool {
     let arguments = arguments_of(process);
     let words = ["ensemble", "up"];
     words
@@ -162,7 +184,7 @@ pub(super) fn is_runner(process: Process) -> bool {
 }
 
 /// A running process by its id.
-pub(super) fn process(pid: u32) -> Option<Process> {
+pub fn process(pid: u32) -> Option<Process> {
     let pid = i32::try_from(pid).ok()?;
     let began = start_time(pid)?;
     Some(Process { pid, began })
@@ -186,7 +208,7 @@ fn arguments_of(process: Process) -> Vec<String> {
 }
 
 /// Sends a signal to a process. The caller must just have checked that the process is ours.
-pub(super) fn signal(pid: i32, signal: Signal) -> Result<()> {
+pub fn signal(pid: i32, signal: Signal) -> Result<()> {
     let process = Pid::from_raw(pid).context("a process has a number above 0")?;
     kill_process(process, signal).with_context(|| format!("signal process {pid}"))
 }
