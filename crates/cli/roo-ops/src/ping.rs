@@ -40,7 +40,8 @@ pub struct PingArguments {
     connect: ConnectArguments,
 }
 
-/// Pings each given server, and fails at the first one that isn't alive, or with `--ready`, ready.
+/// Pings each given server, and then fails for the first one that isn't alive, or with `--ready`,
+/// ready.
 pub fn run(
     arguments: PingArguments,
     global_options: &ConnectArguments,
@@ -50,15 +51,16 @@ pub fn run(
     let connect = arguments.connect.merge(global_options);
     connect::block_on(async move {
         let four_letter = FourLetterClient::new(&connect)?.with_timeout(timeout);
+        let mut result = Ok(());
         for address in connect.addresses()? {
             // Use the four-letter word `srvr` rather than `ruok`, because only `srvr` is always allowed.
             match four_letter.ask(&address, "srvr").await {
                 Err(error)
                     if arguments.accept_refusal && error.kind == ProbeErrorKind::Rejected => {}
-                answer => report(&address, answer, requires_ready, out)?,
+                answer => result = result.and(report(&address, answer, requires_ready, out)),
             }
         }
-        Ok(())
+        result
     })
 }
 
