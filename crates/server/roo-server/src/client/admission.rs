@@ -5,7 +5,8 @@
 //! the rate allows it. The delay is capped at a third of the session timeout, the interval at which
 //! idle clients ping, so that no session expires. A request that would need a longer delay is
 //! served at that cap if it's small, and rejected otherwise. So a client can exceed its limit only
-//! by about as much work as its pings cause, which are never limited.
+//! by about as much work as its pings cause, which are never limited. Neither are the renewals
+//! with which a holder of a lock keeps its session's lease, unless they are too frequent.
 //!
 //! The list of delayed connections also has those that wait for a renewal of the server's *lease*:
 //! the time for which it may serve clients without hearing from a leader.
@@ -238,6 +239,16 @@ impl<'a> ServeContext<'a> {
         }
         if conn.delayed_until.is_some_and(|until| self.now < until) {
             return postpone(conn);
+        }
+        if conn.delayed_until.is_none()
+            && conn.next_free_renewal <= self.now
+            && request::is_renewal(header.op, body)
+        {
+            // A holder renews eight times per session timeout. Twice that leaves room for jitter.
+            let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed).unsigned_abs();
+            conn.next_free_renewal =
+                (self.now).after(Duration::from_millis(u64::from(timeout_ms / 16)));
+            return Admission::Admitted;
         }
         self.find_shares(tenants, slot, conn, header.op, body);
         // A request that was partly served or already delayed has been charged before.

@@ -123,6 +123,8 @@ pub(crate) struct Connection {
     pub awaiting_lease_since: Option<Time>,
     /// When its next request is served, if a tenant's limit slows it down.
     pub delayed_until: Option<Time>,
+    /// From when its next renewal of the session's lease is exempt from tenants' limits.
+    pub next_free_renewal: Time,
     /// The delayed request will be rejected, because it exceeds a tenant's rate limit by too much.
     pub is_over_limit: bool,
     /// The place in the queue of the large write at the front of `input`.
@@ -192,6 +194,7 @@ impl Connection {
             throttled_since: None,
             awaiting_lease_since: None,
             delayed_until: None,
+            next_free_renewal: Time(0),
             is_over_limit: false,
             write_ticket: None,
             input_ticket: None,

@@ -113,6 +113,30 @@ fn a_client_that_waits_longer_than_its_timeout_keeps_its_session() {
 }
 
 #[test]
+fn renewals_of_a_lease_only_count_if_they_are_too_frequent() {
+    let (_server, address) = serve(|config| {
+        enforcing(config);
+        config.client_limits = vec![ClientLimit {
+            name: "everybody".into(),
+            client: Id::new("world", "anyone"),
+            limits: ServiceLimits {
+                requests_per_second: Some(100),
+                ..ServiceLimits::default()
+            },
+        }];
+    });
+    let mut client = session(address);
+    // A check has the same fields as a deletion.
+    let renewal = multi(op::CHECK, &wire::delete("/zookeeper"), 1);
+    let frames = (1..=3).flat_map(|xid| wire::packet(xid, op::MULTI, &renewal));
+    client.send_raw(&frames.collect::<Vec<u8>>());
+    for _ in 0..3 {
+        assert_eq!(next(&mut client).error, code::OK);
+    }
+    assert_eq!(metric(address, "roo_tenant_requests_everybody"), 2);
+}
+
+#[test]
 fn the_connection_of_a_client_that_has_gone_does_not_wait_for_its_turn() {
     let (_server, address) = serve(enforcing);
     limit(address, &["slow"], "requestsPerSecond=1");
