@@ -1,7 +1,8 @@
 //! Runs the client's recipes on a whole ensemble with every kind of fault. Users lock, count,
 //! queue, lead and watch while servers crash, and while users pause, die and lose connections with
 //! requests and replies in flight. In the calm that follows, every user must finish, and the
-//! results must be consistent.
+//! results must be consistent. Every tenth seed checks instead that the failure of a minority
+//! stops no holder.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ mod committed;
 pub mod followers;
 pub mod ledger;
 pub mod naive;
+mod one_failure;
 pub mod workload;
 
 use ledger::Ledger;
@@ -70,7 +72,10 @@ pub fn is_seen(seed: u64, naive: Mistake, rule: &str) -> bool {
 fn run_plan(seed: u64, plan: Plan, is_verbose: bool) -> Outcome {
     let mut done = Vec::new();
     let verdict = judge(seed, || {
-        let world = run_world(seed, plan, is_verbose);
+        let world = match plan.naive.is_none() && seed.is_multiple_of(10) {
+            true => one_failure::run_world(seed, is_verbose),
+            false => run_world(seed, plan, is_verbose),
+        };
         if let Some(shared) = &world.recipes {
             let counts = &shared.ledger().counts;
             done.extend(counts.iter().map(|(what, count)| (*what, *count)));
@@ -100,6 +105,7 @@ fn run_world(seed: u64, plan: Plan, is_verbose: bool) -> World {
     let shared = Arc::new(Shared {
         naive: plan.naive,
         mix,
+        leases_hold: world.leases_hold(),
         ..Shared::default()
     });
     let known = Arc::clone(&shared);
@@ -121,7 +127,7 @@ fn storm_and_calm(world: &mut World, shared: &Shared) {
     world.end_users();
     // Sessions of dead users must expire, and every user must get its turn in each line.
     let bound_ms =
-        crate::run::liveness_timeout_ms(&world.options) * 4 + world.options.tick_ms * 15 * 8;
+        crate::run::liveness_timeout_ms(&world.options) * 4 + world.user_timeout_ms() * 8;
     let end = world.now + bound_ms * 1000;
     while !world.has_ended() && !world.are_users_finished() {
         let next = world.now + 20_000;
@@ -147,7 +153,7 @@ fn storm_and_calm(world: &mut World, shared: &Shared) {
         }
     }
     // The nodes of dead users disappear with their sessions; nobody had to wait for all of them.
-    let end = world.now + world.options.tick_ms * 15 * 4 * 1000;
+    let end = world.now + world.user_timeout_ms() * 4 * 1000;
     while !world.has_ended() && world.now < end && Ledger::leftover(&world.oracle).is_some() {
         let next = world.now + 20_000;
         world.run_until(next);
@@ -181,6 +187,13 @@ mod tests {
         assert_eq!(first.verdict.trace, second.verdict.trace);
         assert_eq!(first.done, second.done);
         assert_ne!(first.verdict.trace, 0);
+    }
+
+    #[test]
+    fn the_failure_of_a_minority_stops_no_holder() {
+        for seed in [10, 20, 30] {
+            assert_eq!(run(seed, None, false).verdict.violation, None);
+        }
     }
 
     /// Some members of a double barrier arrive late, and their servers lag behind.

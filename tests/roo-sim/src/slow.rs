@@ -43,7 +43,8 @@ pub fn run(seed: u64, is_verbose: bool) -> Verdict {
     })
 }
 
-fn options(seed: u64) -> Options {
+/// An ensemble without faults, with the default timeouts.
+pub(crate) fn options(seed: u64) -> Options {
     Options {
         has_real_timing: true,
         tick_ms: 2_000,

@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use roo_client::internals::Hub;
 use roo_client::internals::hosts::{Hosts, Servers};
+use roo_client::internals::session::lease::LeaseStage;
 use roo_client::internals::session::{Effect, Event, LinkId, Session};
 use roo_client::{Backoff, Client, Options};
 use roo_proto::ids::Time;
@@ -232,7 +233,7 @@ impl World {
         }
         known.life += 1;
         let life = known.life;
-        let timeout = std::time::Duration::from_millis(self.options.tick_ms * 15);
+        let timeout = std::time::Duration::from_millis(self.user_timeout_ms());
         let options = Options::default()
             .with_session_timeout(timeout)
             .with_connect_timeout(timeout / 3)
@@ -277,12 +278,41 @@ impl World {
         self.step_user(user);
     }
 
+    /// The session timeout of all users.
+    pub(crate) const fn user_timeout_ms(&self) -> u64 {
+        self.options.tick_ms * 15
+    }
+
+    /// Whether the servers' clocks run as fast as the users', which a session's lease relies on.
+    pub(crate) const fn leases_hold(&self) -> bool {
+        self.options.skews == 0
+    }
+
+    /// Checks that a user's session hasn't ended during its lease. The user has a timer for the end
+    /// of the lease, so this also runs at its last moment.
+    fn check_lease(&mut self, user: usize) {
+        let Some(process) = &self.users.list[user].process else {
+            return;
+        };
+        let status = process.session.status();
+        if self.leases_hold()
+            && status.lease.stage != LeaseStage::Expired
+            && self.user_time() <= status.lease.deadline
+            && let Some(end) = self.oracle.end_of(status.session)
+        {
+            let (session, lease) = (status.session, status.lease);
+            let what = format!("session {session} of user {user} ended at {end}, with {lease:?}");
+            self.break_rule("lease", what);
+        }
+    }
+
     fn user_time(&self) -> Time {
         Time(self.now / 1000)
     }
 
     /// Runs a user until it has nothing left to do at this moment.
     fn step_user(&mut self, user: usize) {
+        self.check_lease(user);
         loop {
             let now = self.user_time();
             let Some(process) = &mut self.users.list[user].process else {

@@ -90,7 +90,7 @@ impl Ledger {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    fn fail(&mut self, rule: &'static str, what: String) {
+    pub(super) fn fail(&mut self, rule: &'static str, what: String) {
         self.broken.get_or_insert((rule, what));
     }
 

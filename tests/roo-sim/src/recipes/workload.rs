@@ -26,6 +26,8 @@ pub struct Shared {
     pub naive: Option<Mistake>,
     /// Which recipes are used, one bit each.
     pub mix: u64,
+    /// Whether nothing happens that a session's lease doesn't cover.
+    pub leases_hold: bool,
 }
 
 impl Shared {
@@ -224,6 +226,18 @@ async fn lock(life: &UserProcess) -> Result<()> {
     life.runtime.nap(20_000).await;
     let checks_token = life.shared.naive != Some(Mistake::Unfenced);
     life.shared.ledger().write_outside(token, checks_token);
+    // Work that runs while the lock is surely held needs no fencing, even if it takes long.
+    let steps = if life.runtime.chance(100) { 30 } else { 1 };
+    let work = async {
+        for _ in (0..steps).take_while(|_| !life.runtime.is_ending()) {
+            life.runtime.nap(40_000).await;
+            let checks_token = !life.shared.leases_hold;
+            life.shared.ledger().write_outside(token, checks_token);
+        }
+    };
+    if guard.while_held(work).await.is_err() {
+        life.shared.ledger().count("holders stopped");
+    }
     drop(claimed);
     if life.runtime.chance(200) && !life.runtime.is_ending() {
         drop(guard);
