@@ -128,8 +128,8 @@ impl Search {
     fn chaos(&mut self, time: Duration) -> Result<()> {
         build::programs(self.features)?;
         for (round, left) in rounds(time).enumerate() {
-            let servers = if round % 3 == 2 { "5" } else { "3" };
-            self.run_interop(&["chaos", "--servers", servers], left.min(CHAOS_ROUND))?;
+            let variant = ["--servers=3", "--holders", "--servers=5", "--servers=3"][round % 4];
+            self.run_interop(&["chaos", variant], left.min(CHAOS_ROUND))?;
         }
         Ok(())
     }

@@ -2,11 +2,12 @@
 //! replies are recorded; they're checked during the run and again at the end.
 //!
 //! Reading order: `workers` (the load), `ledger` (the checks), `recipes` (load through the real
-//! client), `nemesis` (the faults), `roles` (which server leads), `final_checks`. `recovery` is a
-//! measurement.
+//! client), `nemesis` (the faults), `roles` (which server leads), `final_checks`. `holders` tests
+//! `roo lock` and its relatives instead, and `recovery` is a measurement.
 
 mod ephemerals;
 mod final_checks;
+mod holders;
 mod ledger;
 mod nemesis;
 mod production;
@@ -68,6 +69,10 @@ pub(crate) struct ChaosArgs {
     /// Create the ensemble with `roo init` in network namespaces, and add an operator and a hostile tenant
     #[arg(long, conflicts_with_all = ["kinds", "soak", "trace"])]
     production: bool,
+    /// Instead of the usual load, run `roo lock`, `roo elect` and the book's election, and check that
+    /// their jobs never overlap
+    #[arg(long, conflicts_with_all = ["soak", "production", "trace", "only", "recovery"])]
+    holders: bool,
     /// Only measure how a follower rejoins an ensemble with this many znodes
     #[arg(long, value_name = "ZNODES", num_args = 0..=1, default_missing_value = "1000000")]
     recovery: Option<u64>,
@@ -87,10 +92,11 @@ impl ChaosArgs {
 
     /// The arguments that choose the servers.
     fn ensemble(&self) -> String {
+        let holders = if self.holders { "--holders " } else { "" };
         match &self.kinds {
-            Some(kinds) => format!("--kinds {kinds}"),
+            Some(kinds) => format!("{holders}--kinds {kinds}"),
             None if self.production => format!("--production --servers {}", self.servers),
-            None => format!("--servers {}", self.servers),
+            None => format!("{holders}--servers {}", self.servers),
         }
     }
 
@@ -140,6 +146,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     let seed = args.seed.unwrap_or_else(fresh_seed);
     let outcome = in_work_dir_or_keep("chaos", args.keep, |dir| match args.recovery {
         Some(nodes) => recovery::measure(dir, nodes, seed),
+        None if args.holders => holders::run(args, seed, dir),
         None => Campaign::new(args, seed, dir)?.run(args),
     });
     outcome.with_context(|| format!("chaos {} --seed {seed}", args.ensemble()))

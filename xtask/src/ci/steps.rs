@@ -214,6 +214,22 @@ pub(super) static STEPS: &[Step] = &[
         let minutes = tier.choose("0.5", "2");
         interop("chaos", &["--minutes", minutes, "--seed", "1"])
     }),
+    nightly("holders", APACHE, |_| {
+        ["rrr", "jjj"].iter().try_for_each(|kinds| {
+            interop(
+                "chaos",
+                &[
+                    "--holders",
+                    "--kinds",
+                    kinds,
+                    "--minutes",
+                    "3",
+                    "--seed",
+                    "1",
+                ],
+            )
+        })
+    }),
     nightly("disk faults", &[], |_| {
         interop("disk-faults", &["--sample"])
     }),
