@@ -34,8 +34,9 @@ const ONE_SERVER: [&str; 7] = [
 ];
 
 /// The range of session timeouts while one server fails, in ms. Half of it must outlast an election,
-/// and Apache's servers only begin one after `syncLimit`, which is 2 s here.
-const LONG_TIMEOUTS: (u64, u64) = (10_000, 20_000);
+/// and Apache's servers only begin one after `syncLimit`, which is 2 s here. If it fails, they
+/// repeat it after `initLimit`, which is 3 s.
+const LONG_TIMEOUTS: (u64, u64) = (18_000, 30_000);
 
 /// The same for the other faults. The least is two ticks, and the servers grant no more than the most.
 const SHORT_TIMEOUTS: (u64, u64) = (1_000, 4_000);
@@ -138,11 +139,12 @@ impl Run {
         timeouts: (u64, u64),
         random: &mut Random,
     ) -> Result<Self> {
-        let limit = format!("maxSessionTimeout={}", timeouts.1);
+        let min = format!("minSessionTimeout={}", timeouts.0);
+        let max = format!("maxSessionTimeout={}", timeouts.1);
         let builder = Cluster::builder(dir).members(&args.servers()?);
         let cluster = builder
             .settings(LINES)
-            .settings(&[&limit])
+            .settings(&[&min, &max, "initLimit=6"])
             .proxies()
             .start()?;
         let mut nemesis = Nemesis::new(cluster, random.branch());
