@@ -20,16 +20,21 @@ pub(crate) fn text(status: &EnsembleHealth) -> String {
     out
 }
 
-/// Whether no server has a leader, and none of ours reaches enough voters to elect one. In an
-/// ordinary election, the failed leader is missing too, but the others need no help.
+/// Whether no server has a leader, and none of ours reaches enough intact voters to elect one. In
+/// an ordinary election, the failed leader is missing too, but the others need no help.
 fn awaits_missing_servers(status: &EnsembleHealth) -> bool {
     let mut servers = status.servers.iter().filter_map(ServerReport::probed);
     let members = Vec::from_iter(servers.clone().filter_map(|it| it.ensemble_status()));
+    let recovering = servers.clone().filter(|it| is_recovering(&it.status));
+    let recovering = Vec::from_iter(recovering.filter_map(|it| it.status.id));
     let lacks_quorum = |peers: &[Peer]| {
         let missing = peers.iter().filter(|it| it.is_reachable == Some(false));
         let missing = Vec::from_iter(missing.filter_map(|it| it.id));
-        status.ensemble.as_ref().is_some_and(|ensemble| {
-            let present = ensemble.voters().filter(|id| !missing.contains(&id.0));
+        // If all voters are present, even recovering ones can elect a leader.
+        let ensemble = status.ensemble.as_ref().filter(|_| !missing.is_empty());
+        ensemble.is_some_and(|ensemble| {
+            let counts = |id| !missing.contains(&id) && !recovering.contains(&id);
+            let present = ensemble.voters().filter(|id| counts(id.0));
             ensemble.tolerated_failures(&present.collect()).is_none()
         })
     };
