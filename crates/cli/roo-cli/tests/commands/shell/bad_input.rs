@@ -146,10 +146,6 @@ fn refusals_say_what_is_wrong_and_give_advice() {
         ),
         (&["deleteall", "/"], "cannot be deleted, so nothing was"),
         (
-            &["deleteall", "/zookeeper"],
-            "cannot be deleted, so nothing was",
-        ),
-        (
             &["mv", "/zookeeper", "/moved"],
             "roo: cannot delete /zookeeper: this node is reserved for the server",
         ),

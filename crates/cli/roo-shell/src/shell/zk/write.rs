@@ -290,9 +290,8 @@ pub(super) async fn delete_all(shell: &mut Shell, args: ParsedArguments) -> Resu
     };
     check_path(path)?;
     let client = shell.client()?;
-    // The server would refuse these too, but only after everything below them is gone.
-    let on_server = format!("{}{}", client.chroot(), path.trim_end_matches('/'));
-    if ["", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"].contains(&on_server.as_str()) {
+    // The server would refuse the root too, but only after everything below it is gone.
+    if path == "/" && client.chroot().trim_end_matches('/').is_empty() {
         return Err(Failure::failed(format!(
             "deleteall {path}: this node cannot be deleted, so nothing was; name the nodes below it"
         )));
