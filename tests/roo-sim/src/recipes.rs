@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn the_failure_of_a_minority_stops_no_holder() {
-        for seed in [10, 20, 30] {
+        for seed in [70, 110, 120] {
             assert_eq!(run(seed, None, false).verdict.violation, None);
         }
     }

@@ -288,9 +288,8 @@ impl World {
         self.options.skews == 0
     }
 
-    /// Checks that a user's session hasn't ended during its lease. The user has a timer for the end
-    /// of the lease, so this also runs at its last moment.
-    fn check_lease(&mut self, user: usize) {
+    /// Checks that a user's session hasn't ended during its lease, even if the user is paused.
+    pub(crate) fn check_lease(&mut self, user: usize) {
         let Some(process) = &self.users.list[user].process else {
             return;
         };

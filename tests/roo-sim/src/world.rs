@@ -352,7 +352,11 @@ impl World {
                 break;
             };
             self.now = at;
+            let ended = self.oracle.ended_sessions();
             self.happen(event);
+            if self.oracle.ended_sessions() != ended {
+                (0..self.users.list.len()).for_each(|user| self.check_lease(user));
+            }
         }
         self.now = self.now.max(until);
     }

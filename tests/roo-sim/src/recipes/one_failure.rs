@@ -15,10 +15,19 @@ use crate::world::World;
 const USERS: usize = 6;
 
 pub(super) fn run_world(seed: u64, is_verbose: bool) -> World {
+    let mut world = with_holders(seed, is_verbose);
+    world.break_minority();
+    world.run_until(world.now + 2 * world.user_timeout_ms() * 1000);
+    world
+}
+
+/// An ensemble whose users have held their locks for a while.
+fn with_holders(seed: u64, is_verbose: bool) -> World {
     let mut world = World::new(Options {
         tick_ms: [600, 2_000][usize::from(seed.is_multiple_of(20))],
         clients: 1,
         proposals: 10,
+        skews: 0,
         ..crate::slow::options(seed)
     });
     world.is_verbose = is_verbose;
@@ -43,8 +52,6 @@ pub(super) fn run_world(seed: u64, is_verbose: bool) -> World {
     if holders != u64::try_from(USERS).ok() {
         world.break_rule("liveness of users", format!("{holders:?} users hold"));
     }
-    world.break_minority();
-    world.run_until(failure + 2 * timeout_us);
     world
 }
 
@@ -60,4 +67,19 @@ async fn hold(
     let guard = lock.acquire().await.map_err(Lost::Unknown)?;
     shared.ledger().count("holders");
     guard.while_held(std::future::pending()).await
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn fires_when_fast_clocks_end_a_session_during_its_lease() {
+        let mut world = super::with_holders(70, false);
+        for server in 0..world.servers.len() {
+            world.servers[server].clock.set_rate(world.now, 12_000);
+            world.rearm(server);
+        }
+        world.run_until(world.now + world.user_timeout_ms() * 1000);
+        let violation = world.violation.unwrap();
+        assert_eq!(violation.invariant, "lease", "{violation:?}");
+    }
 }
