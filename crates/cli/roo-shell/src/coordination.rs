@@ -134,7 +134,7 @@ Exit codes: 0 done, 1 rejected or out of range, 2 invalid arguments, 3 no server
 Exit codes: 0 the condition holds, 1 rejected by the server, 2 invalid arguments, 3 no server could be \
 reached, 124 --timeout expired, 128+N ended by signal N.")]
     WaitFor(wait_for::WaitForArguments),
-    #[command(name = watchdog::NAME, hide = true)]
+    #[command(name = processes::WATCHDOG, hide = true)]
     Watchdog,
 }
 

@@ -6,7 +6,8 @@ use rustix::process::{
     Pid, Signal, WaitOptions, kill_process, kill_process_group, test_kill_process_group, wait,
 };
 
-use super::watchdog;
+/// The name of the hidden command that runs a job's watchdog.
+pub(super) const WATCHDOG: &str = "job-watchdog";
 
 /// The process group in which a job's program runs.
 #[derive(Clone, Copy, Debug)]
@@ -110,7 +111,7 @@ fn recipients(signal: Signal) -> Vec<Descendant> {
     if signal == Signal::KILL || signal == Signal::CONT {
         return all;
     }
-    let is_watchdog = |pid: &u32| process::arguments(*pid) == ["roo", watchdog::NAME];
+    let is_watchdog = |pid: &u32| process::arguments(*pid) == ["roo", WATCHDOG];
     match Vec::from_iter(all.iter().map(|it| it.pid).filter(is_watchdog)).as_slice() {
         [] => all,
         nested => process::descendants(nested),

@@ -29,13 +29,10 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::processes::{ProcessGroup, Processes};
+use super::processes::{ProcessGroup, Processes, WATCHDOG};
 use crate::connect;
 use crate::failure::{Failure, Result};
 use crate::signals::{SignalName, Signals};
-
-/// The name of the hidden command that runs the watchdog.
-pub(super) const NAME: &str = "job-watchdog";
 
 /// How often to look at processes whose end causes no SIGCHLD, and to repeat KILL for those that
 /// were forked meanwhile.
@@ -136,7 +133,7 @@ pub(super) fn spawn(
     sendmsg(&ours, &byte, &mut ancillary, SendFlags::empty())?;
 
     let mut command = tokio::process::Command::new(roo_os::process::own_program()?);
-    command.arg0("roo").arg(NAME).envs(environment);
+    command.arg0("roo").arg(WATCHDOG).envs(environment);
     // A signal to our process group must not end or suspend the watchdog. With a terminal, it only
     // leaves the group after it has started the program in it.
     if !stdin.is_terminal() {
