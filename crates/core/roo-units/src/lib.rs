@@ -1,8 +1,8 @@
 //! Parses and formats durations, sizes, counts and lists for people. Output that must match Apache
 //! ZooKeeper's is formatted elsewhere.
 //!
-//! The parsers are hand-written because `jiff` rejects a number without a unit, which zoo.cfg has, and `bytesize`
-//! reads `1K` as 1000.
+//! The parsers are hand-written because `jiff` rejects a number without a unit, which zoo.cfg has,
+//! and `bytesize` reads `1K` as 1000.
 
 #![warn(missing_docs)]
 

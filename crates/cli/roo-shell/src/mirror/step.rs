@@ -39,7 +39,7 @@ pub(super) enum Outcome {
     NoSource,
     /// The sides still differ; this is a one-line summary.
     Differs(String),
-    /// Nothing was changed, because a file isn't finished yet; this says which.
+    /// Nothing was changed, because a file isn't finished or the directory is missing; this says which.
     Postponed(String),
 }
 
