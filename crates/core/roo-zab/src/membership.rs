@@ -115,7 +115,7 @@ impl Membership {
     }
 
     /// The version of the ensemble in this server's files, to compare with other versions.
-    fn persisted_version(&self) -> i64 {
+    pub(crate) fn persisted_version(&self) -> i64 {
         if self.has_served {
             self.persisted().version
         } else {

@@ -71,13 +71,16 @@ impl Election {
 
     /// The voters whose positions this server hasn't learned in this election.
     ///
-    /// The voters of the persisted ensemble always count. If this server has lost that ensemble's
-    /// version, it may adopt an older one from a notification, and would overlook the servers that
-    /// have the latest writes.
+    /// The voters of a persisted ensemble without a version always count. If this server has lost the
+    /// version, it may adopt an older ensemble from a notification, and would overlook the servers that
+    /// have the latest writes. With a version, it only adopts newer ones.
     pub(crate) fn missing_voters(&self, server: &Server) -> impl Iterator<Item = ServerId> {
         let persisted = server.membership.persisted();
         let is_other_voter = |id: &ServerId| *id != server.me() && weight(persisted, *id) > 0;
-        let mut others: BTreeSet<ServerId> = persisted.voters().filter(is_other_voter).collect();
+        let mut others = BTreeSet::new();
+        if server.membership.persisted_version() <= 0 {
+            others.extend(persisted.voters().filter(is_other_voter));
+        }
         others.extend(server.membership.other_weighted_voters());
         others.retain(|id| {
             !self.tally.latest_votes.contains_key(id) && !self.tally.former_voters.contains_key(id)

@@ -114,33 +114,49 @@ fn a_candidate_that_gave_up_while_it_was_dialled_gets_no_vote_until_it_is_reache
     assert_eq!(zab.status().vote.leader, peer);
 }
 
+/// The vote of a server after the change that made server 3 an observer.
+fn after_change(counter: u32) -> Notification {
+    Notification {
+        ensemble: ensemble(Zxid::new(1, 4).0, &[1, 2], &[3]),
+        ..vote(2, 2, counter, true)
+    }
+}
+
+/// A recovering server that has missed that change, and has received the vote of server 2. The ensemble in
+/// its files has `version`.
+fn recovering_before_change(version: Zxid) -> Zab {
+    let (cause, highest_known_position) = (Cause::OldSnapshot, Position::of(Zxid::new(1, 3)));
+    let recovering = RecoveredState {
+        recovering: Some(Recovering {
+            cause,
+            highest_known_position,
+        }),
+        ..recovered(ensemble(version.0, &[1, 2, 3], &[]))
+    };
+    let mut config = config(ServerId(1));
+    config.reconfig_enabled = true;
+    let (mut zab, _) = started(config, recovering);
+    for now in [0, 1] {
+        receive(&mut zab, now, 2, after_change(5));
+    }
+    zab
+}
+
 #[test]
 fn a_recovering_server_votes_once_a_former_voter_has_shown_that_it_is_not_ahead() {
     for (former_counter, votes) in [(5, true), (6, false)] {
-        let (cause, highest_known_position) = (Cause::OldSnapshot, Position::of(Zxid::new(1, 3)));
-        let recovering = RecoveredState {
-            recovering: Some(Recovering {
-                cause,
-                highest_known_position,
-            }),
-            ..recovered(ensemble(Zxid::new(1, 1).0, &[1, 2, 3], &[]))
-        };
-        let mut config = config(ServerId(1));
-        config.reconfig_enabled = true;
-        let (mut zab, _) = started(config, recovering);
-        // This server has missed the change that made server 3 an observer.
-        let after_change = |counter| Notification {
-            ensemble: ensemble(Zxid::new(1, 4).0, &[1, 2], &[3]),
-            ..vote(2, 2, counter, true)
-        };
-        for now in [0, 1] {
-            receive(&mut zab, now, 2, after_change(5));
-        }
+        let mut zab = recovering_before_change(Zxid::ZERO);
         assert_eq!(zab.status().missing_voters, [ServerId(3)]);
         receive(&mut zab, 2, 3, after_change(former_counter));
         receive(&mut zab, 3, 2, after_change(5));
         assert_eq!(zab.status().leader, votes.then_some(ServerId(2)));
     }
+}
+
+#[test]
+fn a_recovering_server_does_not_wait_for_the_voters_of_a_provably_older_ensemble() {
+    let zab = recovering_before_change(Zxid::new(1, 1));
+    assert_eq!(zab.status().leader, Some(ServerId(2)));
 }
 
 #[test]
