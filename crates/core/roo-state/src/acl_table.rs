@@ -1,7 +1,6 @@
 //! Interned ACLs, because most nodes share a few of them. Java: `ReferenceCountedACLCache`.
 
 use alloc::sync::Arc;
-use alloc::vec;
 use alloc::vec::Vec;
 
 use hashbrown::HashMap;
@@ -9,6 +8,7 @@ use roo_proto::acl::{Acl, Id};
 
 use crate::access;
 use crate::acl_index::AclIndex;
+use crate::slab::Slab;
 
 /// The id of an interned ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,8 +40,7 @@ struct Entry {
 /// A reference-counted set of distinct ACLs, indexed by [`AclId`].
 #[derive(Debug)]
 pub struct AclTable {
-    entries: Vec<Option<Entry>>,
-    free: Vec<u32>,
+    entries: Slab<Option<Entry>>,
     by_list: HashMap<Arc<[Acl]>, AclId>,
     /// The ACLs that were copied from another table, by the memory address of their shared list.
     /// They aren't in `by_list`.
@@ -60,10 +59,11 @@ pub struct AclTable {
 impl Default for AclTable {
     fn default() -> Self {
         let open: Arc<[Acl]> = [Acl::open()].into();
+        let mut entries = Slab::default();
+        entries.insert(Some(Entry::new(Arc::clone(&open), OPEN_KEY)));
         Self {
-            entries: vec![Some(Entry::new(Arc::clone(&open), OPEN_KEY))],
+            entries,
             open,
-            free: Vec::new(),
             by_list: HashMap::new(),
             by_address: HashMap::new(),
             recent: None,
@@ -104,7 +104,7 @@ impl Entry {
 
 impl AclTable {
     fn entry(&self, id: AclId) -> Option<&Entry> {
-        self.entries.get(id.0 as usize)?.as_ref()
+        self.entries.at(id.0).as_ref()
     }
 
     /// The list that permits everything to everyone.
@@ -150,8 +150,8 @@ impl AclTable {
     }
 
     /// The number of interned ACLs, without the open one.
-    pub(crate) fn len(&self) -> usize {
-        self.entries.len() - self.free.len() - 1
+    pub(crate) const fn len(&self) -> usize {
+        self.entries.len() - 1
     }
 
     /// All ACLs with their keys, without the open one.
@@ -159,13 +159,13 @@ impl AclTable {
         self.entries
             .iter()
             .skip(1)
-            .flatten()
+            .filter_map(|(_, entry)| entry.as_ref())
             .map(|entry| (entry.key, &*entry.list))
     }
 
     /// The ACLs in use, without the open one.
     pub(crate) fn in_use(&self) -> impl Iterator<Item = AclId> {
-        let entries = (0..).zip(&self.entries).skip(1);
+        let entries = self.entries.iter().skip(1);
         entries.filter_map(|(id, entry)| {
             let entry = entry.as_ref()?;
             (entry.references > 0).then_some(AclId(id))
@@ -235,7 +235,7 @@ impl AclTable {
 
     /// Adds a reference.
     pub(crate) fn retain(&mut self, id: AclId) {
-        if let Some(Some(entry)) = self.entries.get_mut(id.0 as usize) {
+        if let Some(entry) = self.entries.at_mut(id.0) {
             entry.references += 1;
         }
     }
@@ -251,17 +251,7 @@ impl AclTable {
     /// Puts an entry into a free slot.
     fn insert_entry(&mut self, entry: Entry) -> AclId {
         self.bytes += entry.bytes;
-        let id = match self.free.pop() {
-            Some(slot) => AclId(slot),
-            None => {
-                self.entries.push(None);
-                AclId(u32::try_from(self.entries.len() - 1).unwrap_or(u32::MAX))
-            }
-        };
-        if let Some(slot) = self.entries.get_mut(id.0 as usize) {
-            *slot = Some(entry);
-        }
-        id
+        AclId(self.entries.insert(Some(entry)))
     }
 
     /// Removes a reference. The ACL can still be looked up until [`AclTable::sweep`].
@@ -269,7 +259,7 @@ impl AclTable {
         if id == AclId::OPEN {
             return;
         }
-        if let Some(Some(entry)) = self.entries.get_mut(id.0 as usize) {
+        if let Some(entry) = self.entries.at_mut(id.0) {
             entry.references = entry.references.saturating_sub(1);
             if entry.references == 0 {
                 self.dead.push(id);
@@ -279,32 +269,40 @@ impl AclTable {
 
     /// Removes the ACLs that have lost their last reference.
     pub(crate) fn sweep(&mut self) {
-        while let Some(id) = self.dead.pop() {
+        if self.dead.is_empty() {
+            return;
+        }
+        for id in core::mem::take(&mut self.dead) {
             self.drop_if_unused(id);
         }
+        shrink(&mut self.by_list);
+        shrink(&mut self.by_address);
     }
 
     /// Removes all ACLs without references, after loading a snapshot.
     pub(crate) fn sweep_all(&mut self) {
-        for slot in 1..self.entries.len() {
-            self.drop_if_unused(AclId(u32::try_from(slot).unwrap_or(u32::MAX)));
-        }
+        let ids = self.entries.iter().skip(1).map(|(id, _)| AclId(id));
+        self.dead = ids.collect();
+        self.sweep();
     }
 
     fn drop_if_unused(&mut self, id: AclId) {
-        let Some(slot) = self.entries.get_mut(id.0 as usize) else {
-            return;
-        };
-        if slot.as_ref().is_some_and(|entry| entry.references == 0) {
-            if let Some(entry) = slot.take() {
-                self.bytes -= entry.bytes;
-                let is_copy = self.by_address.remove(&entry.address()).is_some();
-                if !is_copy && self.by_list.get(&entry.list) == Some(&id) {
-                    self.by_list.remove(&entry.list);
-                }
+        if self.entry(id).is_some_and(|entry| entry.references == 0)
+            && let Some(entry) = self.entries.release(id.0)
+        {
+            self.bytes -= entry.bytes;
+            let is_copy = self.by_address.remove(&entry.address()).is_some();
+            if !is_copy && self.by_list.get(&entry.list) == Some(&id) {
+                self.by_list.remove(&entry.list);
             }
-            self.free.push(id.0);
         }
+    }
+}
+
+/// Frees most of a map's memory if it's less than a quarter full.
+fn shrink<K: Eq + core::hash::Hash>(map: &mut HashMap<K, AclId>) {
+    if map.allocation_size() > 5 * size_of::<(K, AclId)>() * (map.len() + 16) {
+        map.shrink_to(map.len() * 3 / 2);
     }
 }
 

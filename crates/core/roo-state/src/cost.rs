@@ -43,8 +43,8 @@ pub(crate) const fn of_acl_entries(count: usize, string_bytes: usize) -> u64 {
     ACL_BYTES + (count * ACL_ENTRY_BYTES + 2 * string_bytes) as u64
 }
 
-/// How much memory deleted and overwritten nodes may hold without counting towards the tree's
-/// `limit`. It's small because it must fit, with the program itself, between `memoryLimitBytes` and
+/// How much memory a snapshot may hold for deleted and overwritten nodes without counting towards the
+/// tree's `limit`. It's small because it must fit, with the program itself, between `memoryLimitBytes` and
 /// the memory limit of the server's container.
 pub(crate) const fn spare_allowance(limit: u64) -> u64 {
     limit / 64

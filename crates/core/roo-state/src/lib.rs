@@ -4,7 +4,7 @@
 //!
 //! Suggested reading order:
 //! - [`rules`][]: the settings
-//! - [`tree`] and [`acl_table`]: the znodes and their ACLs
+//! - [`tree`] and [`acl_table`]: the znodes and their ACLs; `slab`: the arena for both
 //! - [`state`][]: the tree and the sessions
 //! - [`access`], `permissions`, `acl_index`, [`id_index`] and `distinguished_name`: access control
 //! - [`prepare`] and [`pending`]: turning requests into transactions
@@ -39,6 +39,7 @@ pub mod progress;
 pub mod quota;
 pub mod read;
 pub mod rules;
+mod slab;
 pub mod snapshot;
 pub mod state;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The tree of znodes. Java: `DataTree`, `DataNode`.
 //!
-//! The nodes have a fixed size and live in an arena (`tree::node`). The last component of a node's
+//! The nodes have a fixed size and live in an arena (`slab`). The last component of a node's
 //! path is stored together with its data (`tree::blobs`). An index maps the hash of a whole path to
 //! its node, without storing the path.
 //!
@@ -21,6 +21,7 @@ use roo_proto::stat::{Stat, StatPersisted};
 use crate::acl_table::{AclId, AclTable};
 use crate::digest;
 use crate::rules::Rules;
+use crate::slab::Slab;
 
 mod blobs;
 mod extras;
@@ -39,7 +40,7 @@ pub(crate) use kind::visible_stat;
 pub use kind::{NodeKind, kind_of};
 pub(crate) use loading::UnindexedNodes;
 pub(crate) use node::MAX_NAME;
-use node::{LIVE, NONE, NOT_IN_DIGEST, NULL_DATA, Node, Slab};
+use node::{LIVE, NONE, NOT_IN_DIGEST, NULL_DATA, Node};
 pub(crate) use order::{MAX_SORTED_CHILDREN, Position};
 pub(crate) use snapshot_cursor::SnapshotCursor;
 
@@ -115,14 +116,14 @@ impl Tree {
     /// Creates a tree that contains only the root.
     pub(crate) fn new(rules: Rules, hash_seed: u64) -> Self {
         let stat = StatPersisted::default();
-        let mut root = Node::new(0, Blob::EMPTY, &stat, LIVE);
+        let mut root = Node::new(0, &stat, LIVE);
         root.digest = digest::node_digest(digest::content_crc("/", Some(&[])), &stat);
         let digest = u64::from(root.digest);
-        let mut nodes = Slab::new();
+        let mut nodes = Slab::default();
         nodes.insert(root);
         Self {
             nodes,
-            extras: Extras::new(),
+            extras: Extras::default(),
             blobs: Blobs::new(),
             live: 1,
             hasher: PathHasher::new(hash_seed),
@@ -173,11 +174,11 @@ impl Tree {
 
     /// The number of slots, used or not. All node ids are below it.
     pub(crate) fn slots(&self) -> u32 {
-        self.nodes.slots()
+        self.nodes.end()
     }
 
     pub(crate) fn is_live(&self, slot: u32) -> bool {
-        self.nodes.get(slot).is_some_and(|node| node.has(LIVE))
+        self.nodes.at(slot).has(LIVE)
     }
 
     /// The node at a path; "" is the root. Invalid paths aren't rejected, but there is no node at
@@ -511,16 +512,17 @@ impl Tree {
         let name = last_component(new.path);
         let is_counted = digest::includes_path(new.path);
         let flags = LIVE | if is_counted { 0 } else { NOT_IN_DIGEST };
-        let blob = self.blobs.insert(name, new.data.unwrap_or_default());
-        let mut node = Node::new(name.len(), blob, &new.stat, flags);
+        let data = new.data.unwrap_or_default();
+        let mut node = Node::new(name.len(), &new.stat, flags);
         node.mark_null(new.data.is_none());
         node.parent = parent.0;
         node.hash = hashes.hash;
         node.digest = hashes.digest;
         node.acl = new.acl;
         self.extras.set_stat(&mut node, &new.stat);
-        self.bytes += (new.path.len() + node.data_len()) as u64;
+        self.bytes += (new.path.len() + data.len()) as u64;
         let id = NodeId(self.nodes.insert(node));
+        self.at_mut(id).blob = self.blobs.insert(id.0, name, data);
         self.name_bytes += name.len() as u64;
         self.live += 1;
         self.digest = self.digest.wrapping_add(self.digest_of(id));
@@ -616,7 +618,7 @@ impl Tree {
             parent_info.ephemerals_below -= ephemerals;
             parent_info.bytes_below -= bytes;
         });
-        self.index.remove(hash, id.0);
+        self.index.remove(hash, id.0, &self.nodes);
         self.clear(id, path_bytes);
         self.nodes.release(id.0);
     }
@@ -632,13 +634,19 @@ impl Tree {
         self.unregister_kind(id, stat.ephemeral_owner);
         self.bytes -= (path_bytes + self.at(id).data_len()) as u64;
 
-        let node = self.nodes.at_mut(id.0);
+        let node = core::mem::take(self.at_mut(id));
         self.name_bytes -= node.name_len() as u64;
         self.acls.release(node.acl);
-        self.blobs.release(node.blob);
-        self.extras.release(node);
-        node.clear();
+        self.release_blob(node.blob);
+        self.extras.release(&node);
         self.live -= 1;
+    }
+
+    fn release_blob(&mut self, blob: Blob) {
+        if let Some(moved) = self.blobs.release(blob) {
+            let node = self.nodes.at_mut(moved.owner);
+            node.blob = node.blob.after(moved);
+        }
     }
 
     fn path_len(&self, id: NodeId) -> usize {
@@ -653,7 +661,7 @@ impl Tree {
     }
 
     pub(crate) fn change_stat(&mut self, id: NodeId, change: impl FnOnce(&mut StatPersisted)) {
-        self.change(id, |_, _| None, change);
+        self.change(id, |_| None, change);
     }
 
     /// Replaces a node's data. `path` must be the node's path.
@@ -704,10 +712,17 @@ impl Tree {
     ) {
         let old_len = self.at(id).data_len() as u64;
         self.bytes = self.bytes - old_len + data.map_or(0, <[u8]>::len) as u64;
-        let replace = |node: &mut Node, blobs: &mut Blobs| {
-            let name = &path.as_bytes()[path.len().saturating_sub(node.name_len())..];
+        let replace = |tree: &mut Self| {
+            let (old, name_len) = (tree.at(id).blob, tree.at(id).name_len());
             let bytes = data.unwrap_or_default();
-            node.blob = blobs.replace(node.blob, name, bytes);
+            let blob = tree.blobs.overwrite(old, name_len, bytes);
+            let blob = blob.unwrap_or_else(|| {
+                tree.release_blob(old);
+                let name = &path.as_bytes()[path.len().saturating_sub(name_len)..];
+                tree.blobs.insert(id.0, name, bytes)
+            });
+            let node = tree.at_mut(id);
+            node.blob = blob;
             node.mark_null(data.is_none());
             Some((path, data, crc))
         };
@@ -720,10 +735,7 @@ impl Tree {
     fn change<'a>(
         &mut self,
         id: NodeId,
-        change_node: impl FnOnce(
-            &mut Node,
-            &mut Blobs,
-        ) -> Option<(&'a str, Option<&'a [u8]>, Option<u32>)>,
+        change_node: impl FnOnce(&mut Self) -> Option<(&'a str, Option<&'a [u8]>, Option<u32>)>,
         change_stat: impl FnOnce(&mut StatPersisted),
     ) {
         self.before_change(id);
@@ -731,8 +743,8 @@ impl Tree {
         let old = self.persisted(id);
         let mut stat = old;
         change_stat(&mut stat);
+        let content = change_node(self);
         let node = self.nodes.at_mut(id.0);
-        let content = change_node(node, &mut self.blobs);
         if self.rules.digest {
             node.digest = match content {
                 Some((_, _, Some(crc))) => digest::node_digest(crc, &stat),

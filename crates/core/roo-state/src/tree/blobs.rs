@@ -1,104 +1,119 @@
 //! A size-class allocator for blobs, each of which holds one node's name followed by its data.
-//! Blobs of similar length share a chunk, because separate allocations cost 8 bytes each and are
-//! rounded up to 16. With 100 bytes of data, that was a tenth of a node's memory.
 //!
-//! New blobs go to the first chunk with free space, and empty chunks are returned to the allocator.
-//! So the memory can be reused for blobs of other lengths.
+//! The blobs of one class fill their chunks without gaps: when one is released, the class's last blob
+//! moves into its slot. So the memory only depends on the blobs that exist, and not on earlier ones. With
+//! separate allocations, each survivor of a mass deletion would keep a page of the heap resident.
+//!
+//! A slot ends with the id of its node, which must learn of such a move.
 
-use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
-use alloc::vec;
 use alloc::vec::Vec;
-use core::array;
 
-use super::node::{NONE, Slab};
+use crate::slab::Slab;
 
-/// Lengths are rounded up to a multiple of this.
-const SIZE_STEP: usize = 8;
-/// Larger blobs get their own allocations, where the overhead is small.
-const MAX_SMALL: usize = 512;
-const SLOT_BITS: u32 = 7;
-/// The number of blobs in a chunk.
-const SLOTS: u16 = 1 << SLOT_BITS;
+/// The size of the node's id at the end of a slot.
+const OWNER_BYTES: usize = 4;
+/// Slots up to `FINE_BYTES` are multiples of `FINE_STEP`, and larger ones of `COARSE_STEP`.
+const FINE_BYTES: usize = 512;
+const FINE_STEP: usize = 4;
+const COARSE_STEP: usize = 32;
+/// A blob that needs a larger slot gets a chunk of its own, which never moves.
+const MAX_SLOT_BYTES: usize = 4096;
+const CLASSES: usize = FINE_BYTES / FINE_STEP + (MAX_SLOT_BYTES - FINE_BYTES) / COARSE_STEP;
 
-/// The location of a blob, valid until the blob is released or replaced.
+/// A chunk has at most `2^SLOT_BITS` slots, and at most `CHUNK_BYTES`.
+const SLOT_BITS: u32 = 6;
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// The location of a blob, valid until the blob is released, replaced or [`Moved`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Blob {
+    /// The number of the chunk, and the position in it in the lowest [`SLOT_BITS`].
     slot: u32,
     len: u32,
 }
 
+/// A blob that has taken the place of a released one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moved {
+    pub(crate) owner: u32,
+    slot: u32,
+}
+
 #[derive(Debug)]
 pub(crate) struct Blobs {
-    /// The chunks for all lengths, in one vector to save an indirection when reading.
-    chunks: Vec<Chunk>,
-    /// Indexes of the chunks whose memory has been freed, available for reuse.
-    vacant: Vec<u32>,
-    /// Indexes of the chunks with a free slot, by slot size: 8 bytes, 16 bytes and so on.
-    non_full: [BTreeSet<u32>; MAX_SMALL / SIZE_STEP],
-    large: Slab<Box<[u8]>>,
-    /// The size of the slots that were used and are free now, in bytes.
-    spare_bytes: u64,
+    chunks: Slab<Chunk>,
+    /// The chunks of each class. All but the last are full.
+    classes: Vec<Vec<u32>>,
+    /// The only class whose last chunk may be empty. It's kept so that a node that comes and goes
+    /// allocates nothing.
+    last_emptied: Option<usize>,
 }
 
-/// A chunk with slots of one size.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Chunk {
-    bytes: Box<[u8]>,
-    /// The number of slots in use.
-    live: u16,
-    /// The first slot that has never been used. The memory from there on is untouched.
-    first_unused: u16,
-    /// The head of the free list. Each free slot stores the index of the next one.
-    free: u16,
+    /// The slots in use. Its capacity never changes.
+    bytes: Vec<u8>,
+    slot_bytes: usize,
 }
 
-/// The end of the list of free slots.
-const END: u16 = u16::MAX;
-
-/// How to store a blob of a given length.
-enum Allocation {
-    Empty,
-    /// In a chunk of this size class.
-    Small(usize),
-    Large,
+/// A size class.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Class {
+    index: usize,
+    slot_bytes: usize,
 }
 
-const fn allocation(len: usize) -> Allocation {
-    match len {
-        0 => Allocation::Empty,
-        1..=MAX_SMALL => Allocation::Small((len - 1) / SIZE_STEP),
-        _ => Allocation::Large,
-    }
-}
-
-const fn slot_size(class: usize) -> usize {
-    (class + 1) * SIZE_STEP
+/// The class for a blob of `len` bytes; `None` if it needs a chunk of its own.
+const fn class_of(len: usize) -> Option<Class> {
+    let bytes = len + OWNER_BYTES;
+    let (index, step) = if bytes <= FINE_BYTES {
+        ((bytes - 1) / FINE_STEP, FINE_STEP)
+    } else if bytes <= MAX_SLOT_BYTES {
+        let coarse = (bytes - FINE_BYTES - 1) / COARSE_STEP;
+        (FINE_BYTES / FINE_STEP + coarse, COARSE_STEP)
+    } else {
+        return None;
+    };
+    let slot_bytes = (bytes + step - 1) & !(step - 1);
+    Some(Class { index, slot_bytes })
 }
 
 impl Blob {
-    pub(crate) const EMPTY: Self = Self { slot: NONE, len: 0 };
+    /// Has no bytes, and needn't be released.
+    pub(crate) const EMPTY: Self = Self {
+        slot: u32::MAX,
+        len: 0,
+    };
 
     pub(crate) const fn len(self) -> usize {
         self.len as usize
     }
-}
 
-#[allow(clippy::indexing_slicing)] // Chunk indexes always refer to existing chunks.
-impl Blobs {
-    pub(crate) fn new() -> Self {
+    /// This blob's location after a move.
+    pub(crate) const fn after(self, moved: Moved) -> Self {
         Self {
-            chunks: Vec::new(),
-            vacant: Vec::new(),
-            non_full: array::from_fn(|_| BTreeSet::new()),
-            large: Slab::new(),
-            spare_bytes: 0,
+            slot: moved.slot,
+            ..self
         }
     }
 
-    /// The memory in bytes that only blobs of the same lengths as released ones can use.
-    pub(crate) const fn spare_bytes(&self) -> u64 {
-        self.spare_bytes
+    const fn chunk(self) -> u32 {
+        self.slot >> SLOT_BITS
+    }
+
+    const fn position(self) -> usize {
+        self.slot as usize % (1 << SLOT_BITS)
+    }
+}
+
+#[allow(clippy::indexing_slicing)] // Blobs and classes only name existing chunks and slots.
+impl Blobs {
+    pub(crate) fn new() -> Self {
+        Self {
+            chunks: Slab::default(),
+            classes: alloc::vec![Vec::new(); CLASSES],
+            last_emptied: None,
+        }
     }
 
     /// The first `n` bytes of a blob.
@@ -113,166 +128,115 @@ impl Blobs {
         self.bytes_from(blob).get(n..blob.len()).unwrap_or_default()
     }
 
-    /// The bytes from the start of a blob to the end of its chunk or allocation. Lookups call this
-    /// for each component of a path and then take only the bytes they need, so it doesn't compute
-    /// the end of the blob.
+    /// The bytes from the start of a blob to the end of its chunk. Lookups call this for each component of
+    /// a path and then take only the bytes they need, so it doesn't compute the end of the blob.
     #[inline]
     fn bytes_from(&self, blob: Blob) -> &[u8] {
-        let len = blob.len();
-        if len > MAX_SMALL {
-            return self.large.at(blob.slot);
-        }
-        // The slot of an empty blob is in no chunk.
-        let (number, at) = split(blob.slot);
-        let Some(chunk) = self.chunks.get(number as usize) else {
-            return &[];
-        };
-        let start = usize::from(at).wrapping_mul((len + SIZE_STEP - 1) & !(SIZE_STEP - 1));
+        // An empty blob's chunk is a free slot, which has no bytes.
+        let chunk = self.chunks.at(blob.chunk());
+        let start = blob.position().wrapping_mul(chunk.slot_bytes);
         chunk.bytes.get(start..).unwrap_or_default()
     }
 
-    /// Stores a name and data as one blob.
-    pub(crate) fn insert(&mut self, name: &[u8], data: &[u8]) -> Blob {
+    /// Stores the name and data of the node `owner` as one blob.
+    pub(crate) fn insert(&mut self, owner: u32, name: &[u8], data: &[u8]) -> Blob {
         let len = name.len() + data.len();
-        let slot = match allocation(len) {
-            Allocation::Empty => NONE,
-            Allocation::Small(class) => self.insert_small(class, name, data),
-            Allocation::Large => self.large.insert([name, data].concat().into_boxed_slice()),
+        if len == 0 {
+            return Blob::EMPTY;
+        }
+        let number = match class_of(len) {
+            Some(class) => self.chunk_with_room(class),
+            None => self.allocate_chunk(len + OWNER_BYTES, 1),
         };
-        // A name has at most MAX_NAME bytes, and the length of data fits in an i32.
-        let len = u32::try_from(len).unwrap_or(u32::MAX);
-        Blob { slot, len }
-    }
-
-    /// Replaces a blob, in place if the new one fits.
-    pub(crate) fn replace(&mut self, old: Blob, name: &[u8], data: &[u8]) -> Blob {
-        let len = name.len() + data.len();
-        match (allocation(old.len()), allocation(len)) {
-            (Allocation::Small(class), Allocation::Small(new_class)) if class == new_class => {
-                let (number, at) = split(old.slot);
-                let target = self.chunks[number as usize].slot_mut(at, class);
-                write(target, name, data);
-            }
-            (Allocation::Large, Allocation::Large) if old.len() == len => {
-                write(self.large.at_mut(old.slot), name, data);
-            }
-            _ => {
-                self.release(old);
-                return self.insert(name, data);
-            }
-        }
-        let len = u32::try_from(len).unwrap_or(u32::MAX);
-        Blob { len, ..old }
-    }
-
-    pub(crate) fn release(&mut self, blob: Blob) {
-        match allocation(blob.len()) {
-            Allocation::Empty => {}
-            Allocation::Small(class) => self.release_small(class, blob.slot),
-            Allocation::Large => {
-                *self.large.at_mut(blob.slot) = Box::default();
-                self.large.release(blob.slot);
-            }
+        let chunk = self.chunks.at_mut(number);
+        let start = chunk.bytes.len();
+        chunk.bytes.extend_from_slice(name);
+        chunk.bytes.extend_from_slice(data);
+        let owner_at = start + chunk.slot_bytes - OWNER_BYTES;
+        chunk.bytes.resize(owner_at, 0);
+        chunk.bytes.extend_from_slice(&owner.to_le_bytes());
+        // A position is below 2^SLOT_BITS. A name has at most MAX_NAME bytes, and data at most i32::MAX.
+        let narrow = |value| u32::try_from(value).unwrap_or(u32::MAX);
+        Blob {
+            slot: (number << SLOT_BITS) | narrow(start / chunk.slot_bytes),
+            len: narrow(len),
         }
     }
 
-    fn insert_small(&mut self, class: usize, name: &[u8], data: &[u8]) -> u32 {
-        let number = match self.non_full[class].first() {
-            Some(number) => *number,
-            None => self.allocate_chunk(class),
+    /// Replaces the data after a blob's name in place. Returns `None` if it needs a slot of another size.
+    pub(crate) fn overwrite(&mut self, old: Blob, name_len: usize, data: &[u8]) -> Option<Blob> {
+        let len = name_len + data.len();
+        let is_same_class = || class_of(len).is_some_and(|it| Some(it) == class_of(old.len()));
+        if old.len == 0 || (len != old.len() && !is_same_class()) {
+            return None;
+        }
+        let chunk = self.chunks.at_mut(old.chunk());
+        let start = old.position() * chunk.slot_bytes + name_len;
+        chunk.bytes[start..start + data.len()].copy_from_slice(data);
+        let len = u32::try_from(len).ok()?;
+        Some(Blob { len, ..old })
+    }
+
+    /// Frees a blob. The caller must update the node of the blob that has moved, if any.
+    #[must_use]
+    pub(crate) fn release(&mut self, blob: Blob) -> Option<Moved> {
+        if blob.len == 0 {
+            return None;
+        }
+        let Some(class) = class_of(blob.len()) else {
+            self.chunks.release(blob.chunk());
+            return None;
         };
-        let chunk = &mut self.chunks[number as usize];
-        if chunk.free != END {
-            self.spare_bytes -= slot_size(class) as u64;
+        self.free_empty_chunk(class.index);
+        let last = *self.classes[class.index].last()?;
+        let mut source = core::mem::take(&mut self.chunks.at_mut(last).bytes);
+        let from = source.len() - class.slot_bytes;
+        let to = blob.position() * class.slot_bytes;
+        let owner = u32::from_le_bytes(source.last_chunk().copied().unwrap_or_default());
+        if last == blob.chunk() {
+            source.copy_within(from.., to);
+        } else {
+            let target = &mut self.chunks.at_mut(blob.chunk()).bytes;
+            target[to..to + class.slot_bytes].copy_from_slice(&source[from..]);
         }
-        let at = chunk.allocate_slot(class);
-        write(chunk.slot_mut(at, class), name, data);
-        if chunk.live == SLOTS {
-            self.non_full[class].remove(&number);
+        source.truncate(from);
+        self.chunks.at_mut(last).bytes = source;
+        if from == 0
+            && let Some(other) = self.last_emptied.replace(class.index)
+            && other != class.index
+        {
+            self.free_empty_chunk(other);
         }
-        (number << SLOT_BITS) | u32::from(at)
+        let slot = blob.slot;
+        ((last, from) != (blob.chunk(), to)).then_some(Moved { owner, slot })
     }
 
-    /// Allocates a chunk, because all others of this slot size are full.
-    fn allocate_chunk(&mut self, class: usize) -> u32 {
-        let number = self.vacant.pop().unwrap_or_else(|| {
-            self.chunks.push(Chunk::vacant());
-            u32::try_from(self.chunks.len() - 1).unwrap_or(NONE)
-        });
-        self.chunks[number as usize].bytes = vec![0; slot_size(class) * usize::from(SLOTS)].into();
-        self.non_full[class].insert(number);
+    /// The last chunk of a class, or a new one if that is full.
+    fn chunk_with_room(&mut self, class: Class) -> u32 {
+        let slots = (CHUNK_BYTES / class.slot_bytes).min(1 << SLOT_BITS);
+        if let Some(&last) = self.classes[class.index].last()
+            && self.chunks.at(last).bytes.len() < slots * class.slot_bytes
+        {
+            return last;
+        }
+        let number = self.allocate_chunk(class.slot_bytes, slots);
+        self.classes[class.index].push(number);
         number
     }
 
-    fn release_small(&mut self, class: usize, slot: u32) {
-        let (number, at) = split(slot);
-        let chunk = &mut self.chunks[number as usize];
-        let non_full = &mut self.non_full[class];
-        chunk.release(at, class);
-        self.spare_bytes += slot_size(class) as u64;
-        if chunk.live == SLOTS - 1 {
-            non_full.insert(number);
-        }
-        // Keep the last chunk with free slots for the next blob.
-        if chunk.live == 0 && non_full.len() > 1 {
-            self.spare_bytes -= (usize::from(chunk.first_unused) * slot_size(class)) as u64;
-            *chunk = Chunk::vacant();
-            non_full.remove(&number);
-            self.vacant.push(number);
-        }
-    }
-}
-
-fn write(target: &mut [u8], name: &[u8], data: &[u8]) {
-    let (front, rest) = target.split_at_mut(name.len());
-    front.copy_from_slice(name);
-    if let Some(rest) = rest.get_mut(..data.len()) {
-        rest.copy_from_slice(data);
-    }
-}
-
-/// The index of a slot's chunk, and the slot's position in it.
-const fn split(slot: u32) -> (u32, u16) {
-    #[allow(clippy::cast_possible_truncation)] // It is below SLOTS.
-    let at = slot as u16 & (SLOTS - 1);
-    (slot >> SLOT_BITS, at)
-}
-
-impl Chunk {
-    fn vacant() -> Self {
-        Self {
-            bytes: Box::default(),
-            live: 0,
-            first_unused: 0,
-            free: END,
-        }
+    fn allocate_chunk(&mut self, slot_bytes: usize, slots: usize) -> u32 {
+        let bytes = Vec::with_capacity(slot_bytes * slots);
+        self.chunks.insert(Chunk { bytes, slot_bytes })
     }
 
-    #[allow(clippy::indexing_slicing)] // Slots are below SLOTS.
-    fn slot_mut(&mut self, at: u16, class: usize) -> &mut [u8] {
-        let start = usize::from(at) * slot_size(class);
-        &mut self.bytes[start..start + slot_size(class)]
-    }
-
-    fn allocate_slot(&mut self, class: usize) -> u16 {
-        self.live += 1;
-        let at = self.free;
-        if at == END {
-            self.first_unused += 1;
-            return self.first_unused - 1;
+    fn free_empty_chunk(&mut self, class: usize) {
+        let numbers = &mut self.classes[class];
+        if let Some(number) = numbers.pop_if(|it| self.chunks.at(*it).bytes.is_empty()) {
+            self.chunks.release(number);
+            if numbers.len() * 4 < numbers.capacity() {
+                numbers.shrink_to(numbers.len() * 2);
+            }
         }
-        let link = self.slot_mut(at, class).first_chunk();
-        self.free = link.map_or(END, |link| u16::from_le_bytes(*link));
-        at
-    }
-
-    fn release(&mut self, at: u16, class: usize) {
-        let before = self.free.to_le_bytes();
-        if let Some(link) = self.slot_mut(at, class).first_chunk_mut() {
-            *link = before;
-        }
-        self.free = at;
-        self.live -= 1;
     }
 }
 

@@ -4,10 +4,11 @@
 
 use roo_proto::stat::StatPersisted;
 
-use super::node::{NONE, Node, PARENT, Slab};
+use super::node::{NONE, Node, PARENT};
+use crate::slab::Slab;
 
 /// The fields of a node that has or had children.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ParentInfo {
     pzxid: i64,
     /// The total data size of the node's descendants in bytes.
@@ -26,7 +27,7 @@ pub(super) struct ParentInfo {
 }
 
 /// The stat fields of a node that has an owner, or whose data or ACL has been changed.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 struct ExtraStat {
     mzxid: i64,
     mtime: i64,
@@ -61,20 +62,13 @@ fn plain_stat(czxid: i64, ctime: i64) -> StatPersisted {
 
 /// The side tables of a tree. `Node::extras` is a slot in `parent_infos` if the node has the flag
 /// `PARENT`, and otherwise a slot in `extra_stats`, or `NONE`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Extras {
     parent_infos: Slab<ParentInfo>,
     extra_stats: Slab<ExtraStat>,
 }
 
 impl Extras {
-    pub(super) const fn new() -> Self {
-        Self {
-            parent_infos: Slab::new(),
-            extra_stats: Slab::new(),
-        }
-    }
-
     /// A node's [`ParentInfo`]; `None` if it never had children.
     pub(super) fn parent_info(&self, node: &Node) -> Option<&ParentInfo> {
         node.has(PARENT).then(|| self.parent_infos.at(node.extras))
@@ -136,13 +130,8 @@ impl Extras {
     }
 
     /// The number of nodes that have or had children.
-    pub(super) fn parents(&self) -> usize {
+    pub(super) const fn parents(&self) -> usize {
         self.parent_infos.len()
-    }
-
-    /// The memory of the free slots in bytes.
-    pub(super) const fn spare_bytes(&self) -> u64 {
-        self.parent_infos.spare_bytes() + self.extra_stats.spare_bytes()
     }
 
     /// Frees the records of a node.

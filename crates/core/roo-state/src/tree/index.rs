@@ -7,11 +7,17 @@ use core::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use super::node::{Node, Slab};
+use super::node::Node;
+use crate::slab::Slab;
 
 /// The index has `2^SHARD_BITS` shards. Fewer are too slow to resize: with 256 shards and
 /// 10,000,000 nodes, growing one delayed a create by 2.5 ms. An empty shard takes only 32 bytes.
 const SHARD_BITS: u32 = 10;
+
+/// A shard shrinks when it takes more than this for each entry, which happens when it's a quarter full.
+const MAX_ENTRY_BYTES: usize = 23;
+/// Tiny shards don't shrink, because they would soon grow again.
+const SLACK_ENTRIES: usize = 4;
 
 /// Hashes paths.
 #[derive(Clone, Debug)]
@@ -56,7 +62,7 @@ pub(crate) const fn spread(hash: u32) -> u64 {
 }
 
 fn rehash(nodes: &Slab<Node>) -> impl Fn(&u32) -> u64 {
-    |slot| nodes.get(*slot).map_or(0, |node| spread(node.hash))
+    |slot| spread(nodes.at(*slot).hash)
 }
 
 impl Index {
@@ -76,11 +82,14 @@ impl Index {
         }
     }
 
-    pub(super) fn remove(&mut self, hash: u32, slot: u32) {
+    pub(super) fn remove(&mut self, hash: u32, slot: u32, nodes: &Slab<Node>) {
         if let Some(shard) = self.0.get_mut(shard(hash))
             && let Ok(entry) = shard.find_entry(spread(hash), |other| *other == slot)
         {
             entry.remove();
+            if shard.allocation_size() > MAX_ENTRY_BYTES * (shard.len() + SLACK_ENTRIES) {
+                shard.shrink_to(shard.len() * 3 / 2, rehash(nodes));
+            }
         }
     }
 

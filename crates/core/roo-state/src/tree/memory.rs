@@ -33,22 +33,12 @@ impl Tree {
         self.ephemeral_count + self.expirable.len()
     }
 
-    /// The memory in bytes that deleted and overwritten nodes still take: free slots, and what a running
-    /// snapshot has yet to write.
-    #[must_use]
-    pub fn spare_memory(&self) -> u64 {
-        let slots = self.nodes.spare_bytes() + self.extras.spare_bytes() + self.blobs.spare_bytes();
-        slots + self.snapshot_backlog()
-    }
-
-    /// The bytes that count towards `limit`. Spare memory counts beyond an allowance, so that deleting
-    /// nodes makes room even if it frees nothing.
+    /// The bytes that count towards `limit`. Old records that a running snapshot has yet to write count
+    /// beyond an allowance, so that deleting nodes makes room even then.
     #[must_use]
     pub fn used_memory(&self, limit: u64) -> u64 {
-        self.memory()
-            + self
-                .spare_memory()
-                .saturating_sub(cost::spare_allowance(limit))
+        let backlog = self.snapshot_backlog();
+        self.memory() + backlog.saturating_sub(cost::spare_allowance(limit))
     }
 
     /// The bytes of old records that wait for running snapshots.

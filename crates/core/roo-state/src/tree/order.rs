@@ -11,8 +11,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::blobs::Blobs;
-use super::node::{Node, Slab};
+use super::node::Node;
 use super::{NodeId, Tree};
+use crate::slab::Slab;
 
 /// A node gets an [`Order`] at this number of children, and loses it below half of that.
 const ORDER_THRESHOLD: u32 = 1_024;
@@ -22,6 +23,9 @@ pub(crate) const MAX_SORTED_CHILDREN: usize = 32;
 
 /// The largest number of children in a bucket.
 const MAX_BUCKET_LEN: usize = 256;
+
+/// A bucket that shrinks below this size is merged with the one before it.
+const MIN_BUCKET_LEN: usize = MAX_BUCKET_LEN / 4;
 
 /// A position among the children of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,27 +87,44 @@ impl Order {
         keys.sort_unstable();
         // New nodes come last, so usually the full bucket stays as it is.
         let is_last = keys.last() == Some(&key);
-        let upper = keys.split_off(if is_last {
-            MAX_BUCKET_LEN
-        } else {
-            MAX_BUCKET_LEN / 2
-        });
-        *bucket = slots_of(&keys);
-        if let Some(first) = upper.first() {
-            self.0.insert(*first, slots_of(&upper));
-        }
+        self.split(&keys, MAX_BUCKET_LEN / if is_last { 1 } else { 2 });
     }
 
-    fn remove(&mut self, key: OrderKey) {
-        let Some((start, bucket)) = self.0.range_mut(..=key).next_back() else {
+    fn remove(&mut self, key: OrderKey, key_of: impl Fn(u32) -> OrderKey) {
+        let Some((&start, bucket)) = self.0.range_mut(..=key).next_back() else {
             return;
         };
         if let Some(at) = bucket.iter().position(|slot| *slot == key.1) {
             bucket.swap_remove(at);
         }
-        if bucket.is_empty() && *start != MIN_KEY {
-            let start = *start;
-            self.0.remove(&start);
+        if bucket.len() < MIN_BUCKET_LEN && start != MIN_KEY {
+            self.merge(start, key_of);
+        } else if bucket.len() * 2 < bucket.capacity() {
+            bucket.shrink_to_fit();
+        }
+    }
+
+    /// Moves the children of the bucket at `start` to the one before it, and halves that if it overflows.
+    fn merge(&mut self, start: OrderKey, key_of: impl Fn(u32) -> OrderKey) {
+        let slots = self.0.remove(&start).unwrap_or_default();
+        let Some((_, bucket)) = self.0.range_mut(..start).next_back() else {
+            return;
+        };
+        *bucket = [&bucket[..], &slots].concat();
+        if bucket.len() > MAX_BUCKET_LEN {
+            let mut keys: Vec<_> = bucket.iter().map(|slot| key_of(*slot)).collect();
+            keys.sort_unstable();
+            self.split(&keys, keys.len() / 2);
+        }
+    }
+
+    /// Replaces the bucket that contains the sorted `keys` with two, of which the first gets `len`.
+    fn split(&mut self, keys: &[OrderKey], len: usize) {
+        if let (lower, upper @ [first, ..]) = keys.split_at(len)
+            && let Some((_, bucket)) = self.0.range_mut(..*first).next_back()
+        {
+            *bucket = slots_of(lower);
+            self.0.insert(*first, slots_of(upper));
         }
     }
 
@@ -193,7 +214,8 @@ impl Tree {
         let Some(order) = self.child_orders.get_mut(&parent.0) else {
             return;
         };
-        order.remove(key_of(&self.nodes, &self.blobs, child.0));
+        let key_of = |slot| key_of(&self.nodes, &self.blobs, slot);
+        order.remove(key_of(child.0), key_of);
         if self.num_children(parent) <= ORDER_THRESHOLD / 2 {
             self.child_orders.remove(&parent.0);
         }

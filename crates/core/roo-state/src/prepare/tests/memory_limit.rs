@@ -75,7 +75,6 @@ fn the_cost_of_a_subtree_returns_to_zero() {
     }
     fixture.settle();
     assert_eq!(cost(&fixture.state), 0);
-    assert!(fixture.state.tree.spare_memory() > 0);
 }
 
 #[test]
