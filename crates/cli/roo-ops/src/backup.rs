@@ -12,7 +12,7 @@ use std::fmt::Display;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
-use roo_backup::catalogue::Point;
+use roo_backup::catalogue::{Point, Span};
 use roo_backup::error::BackupError;
 use roo_backup::moment::Moment;
 use roo_backup::object::{MANUAL_CLUSTER_ID, short_cluster_id};
@@ -173,26 +173,29 @@ pub fn run(
 /// Gives the exit code `Exit::Problems` to errors which mean that the backup is damaged. Other
 /// errors, which mean that it couldn't be checked, are returned unchanged.
 fn classify_check_error(error: anyhow::Error) -> anyhow::Error {
+    match is_damage(&error) {
+        true => Failure::new(Exit::Problems, Failure::from(error).text).into(),
+        false => error,
+    }
+}
+
+fn is_damage(error: &anyhow::Error) -> bool {
     let is_damaged = |error: &StoreError| {
         matches!(
             error,
             StoreError::Corrupt { .. } | StoreError::Layout { .. }
         )
     };
-    let is_problem = match (error.downcast_ref(), error.downcast_ref()) {
+    match (error.downcast_ref(), error.downcast_ref()) {
         (Some(HistoryError::Store(error)), _) | (_, Some(BackupError::Disk(error))) => {
             is_damaged(error)
         }
         (Some(_), _) | (_, Some(BackupError::Damaged { .. })) => true,
         _ => error.downcast_ref().is_some_and(is_damaged),
-    };
-    match is_problem {
-        true => Failure::new(Exit::Problems, Failure::from(error).text).into(),
-        false => error,
     }
 }
 
-fn check(source: &BackupSource, out: &mut Output) -> Result<()> {
+pub(crate) fn check(source: &BackupSource, out: &mut Output) -> Result<()> {
     if let Some(backup) = source.open_continuous()? {
         return check_continuous(source, &backup, out);
     }
@@ -233,7 +236,7 @@ fn range_json(from: Point, to: Point) -> Value {
     json!({ "restorable": { "from": from, "to": to } })
 }
 
-/// Lists what can be restored, and checks the newest data of each ensemble.
+/// Reads the whole backup of each ensemble, and lists what can be restored.
 fn check_continuous(
     source: &BackupSource,
     backup: &ContinuousBackup,
@@ -241,9 +244,10 @@ fn check_continuous(
 ) -> Result<()> {
     let ensembles = backup.ensembles();
     if ensembles.is_empty() {
-        // Reading an empty backup fails with an error that explains the problem to the user.
-        source.read_from(backup, Moment::Latest)?;
+        // This fails with an error that explains the problem to the user.
+        backup.catalogue.plan(Moment::Latest)?;
     }
+    let mut is_intact = true;
     for (id, ensemble_backup) in &ensembles {
         if ensembles.len() > 1 {
             let title = match *id {
@@ -252,20 +256,51 @@ fn check_continuous(
             };
             out.result(title, &json!({ "ensemble": short_cluster_id(*id) }))?;
         }
-        let replay = source.read_from(ensemble_backup, Moment::Latest)?;
-        print_summary(out, "newest data", &replay)?;
-        replay.require_matching_digests()?;
-        for span in ensemble_backup.catalogue.spans() {
-            let (zxid, time) = (span.from.zxid, terminal::utc(span.from.time.0));
-            let text = if span.from.zxid == span.to.zxid {
-                format!("can be restored: the data at {zxid}, {time}")
-            } else {
-                restorable_range_text(span.from, span.to)
-            };
-            out.result(text, &range_json(span.from, span.to))?;
+        is_intact &= check_parts(source, ensemble_backup, out)?;
+    }
+    Ok(exit_if_problems(!is_intact)?)
+}
+
+/// Loads each snapshot of one ensemble, and replays the changes up to the next one. Returns whether all are
+/// intact.
+fn check_parts(source: &BackupSource, backup: &ContinuousBackup, out: &mut Output) -> Result<bool> {
+    let (mut restorable, mut newest, mut is_intact) = (Vec::<Span>::new(), None, true);
+    for (span, plan) in backup.catalogue.parts() {
+        // Only one tree at a time is in memory.
+        newest = None;
+        let read = source.read_plan(backup, &plan);
+        match read.and_then(|it| Ok(it.require_matching_digests().map(|()| it)?)) {
+            Ok(replay) => {
+                newest = Some(replay);
+                match restorable.last_mut() {
+                    Some(last) if last.to == span.from => last.to = span.to,
+                    _ => restorable.push(span),
+                }
+            }
+            Err(error) if is_damage(&error) => {
+                is_intact = false;
+                let (error, from) = (Failure::from(error).text, terminal::utc(span.from.time.0));
+                let text = format!("DAMAGED: the data from {}, {from}: {error}", span.from.zxid);
+                let zxid = span.from.zxid.to_string();
+                out.result(text, &json!({ "snapshot": zxid, "error": error }))?;
+            }
+            Err(_) if backup.has_expired(&plan)? => {}
+            Err(error) => return Err(error),
         }
     }
-    Ok(())
+    if let Some(replay) = newest {
+        print_summary(out, "newest data", &replay)?;
+    }
+    for span in restorable {
+        let (zxid, time) = (span.from.zxid, terminal::utc(span.from.time.0));
+        let text = if span.from.zxid == span.to.zxid {
+            format!("can be restored: the data at {zxid}, {time}")
+        } else {
+            restorable_range_text(span.from, span.to)
+        };
+        out.result(text, &range_json(span.from, span.to))?;
+    }
+    Ok(is_intact)
 }
 
 /// Returns the number of nodes in a subtree, and the total size of their data in bytes.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use roo_backup::moment::Moment;
+use roo_backup::plan::Plan;
 use roo_backup::range::Range;
 use roo_history::history::History;
 use roo_history::replay::Replay;
@@ -158,7 +159,7 @@ impl BackupSource {
     /// If the backup is damaged or doesn't contain the moment.
     pub(crate) fn read(&self, moment: Moment) -> Result<Replay> {
         if let Some(backup) = self.open_continuous()? {
-            return self.read_from(&backup, moment);
+            return self.read_plan(&backup, &backup.catalogue.plan(moment)?);
         }
         let disk = self.keys.disk()?;
         let metadata = fs::metadata(&self.path)
@@ -221,11 +222,10 @@ impl BackupSource {
         Ok(replay)
     }
 
-    /// Reconstructs the state as of `moment` from a continuous backup that is already open.
-    pub(crate) fn read_from(&self, backup: &ContinuousBackup, moment: Moment) -> Result<Replay> {
-        let (disk, plan) = (self.keys.disk()?, backup.catalogue.plan(moment)?);
+    /// Reconstructs the state at the end of a plan, from a continuous backup that is already open.
+    pub(crate) fn read_plan(&self, backup: &ContinuousBackup, plan: &Plan) -> Result<Replay> {
         let read = |history: &History| Ok(history.state_at(Moment::Latest)?);
-        backup.with_history(&plan, &disk, read)
+        backup.with_history(plan, &self.keys.disk()?, read)
     }
 }
 

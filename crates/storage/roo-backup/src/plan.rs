@@ -127,6 +127,45 @@ impl Catalogue {
         })
     }
 
+    /// Divides the backup at its snapshots, oldest first. The plans use every object that a restore may need.
+    #[must_use]
+    pub fn parts(&self) -> Vec<(Span, Plan)> {
+        let mut parts = Vec::new();
+        for chain in self.chains() {
+            let (cluster_id, end) = (chain.cluster_id, chain.span().to);
+            let point = |it: &Snapshot| Point {
+                zxid: it.zxid,
+                time: it.time,
+            };
+            for (index, &snapshot) in chain.snapshots.iter().enumerate() {
+                let from = point(snapshot);
+                let to = chain.snapshots.get(index + 1).map_or(end, |it| point(it));
+                let is_needed = |it: &&Segment| it.last > from.zxid && it.after < to.zxid;
+                let plan = Plan {
+                    cluster_id,
+                    snapshot: snapshot.clone(),
+                    segments: chain
+                        .segments
+                        .iter()
+                        .copied()
+                        .filter(is_needed)
+                        .cloned()
+                        .collect(),
+                    moment: Moment::Latest,
+                };
+                parts.push((
+                    Span {
+                        cluster_id,
+                        from,
+                        to,
+                    },
+                    plan,
+                ));
+            }
+        }
+        parts
+    }
+
     /// Returns an error if the moment could also refer to a cluster id other than `chosen`. A
     /// backup has unrelated histories if servers restarted on empty directories after losing
     /// everything, or if a test ensemble used the same backup location.

@@ -95,6 +95,18 @@ impl ContinuousBackup {
         spans.into_iter().map(view_of).collect()
     }
 
+    /// Whether the backup's retention has deleted objects of a plan since the backup was opened.
+    pub(crate) fn has_expired(&self, plan: &Plan) -> Result<bool> {
+        let histories = block_on_storage(self.store.catalogue())?.histories;
+        Ok(!histories.iter().any(|it| {
+            let has_segments = plan
+                .segments
+                .first()
+                .is_none_or(|first| it.segments.contains(first));
+            it.snapshots.contains(&plan.snapshot) && has_segments
+        }))
+    }
+
     /// Downloads the files of a plan, and passes them to `work`.
     pub(super) fn with_history<T>(
         &self,
@@ -154,6 +166,8 @@ mod tests {
     use roo_backup::object::Segment;
     use roo_backup::range::Range;
     use roo_proto::ids::Zxid;
+    use roo_shell::failure::Exit;
+    use roo_shell::output::Output;
     use roo_store::file_name::{list_logs, list_snapshots};
     use roo_store::log::MAX_PAYLOAD;
     use roo_store::log::reader::FileReader;
@@ -265,6 +279,28 @@ mod tests {
             source
                 .for_each_history(range(from), None, &mut check)
                 .unwrap();
+        }
+    }
+
+    #[test]
+    fn a_check_notices_a_flipped_bit_in_any_object() {
+        let dir = backup(&[HISTORY]);
+        let check = || {
+            let source = BackupSource::trusted(dir.path());
+            crate::backup::check(&source, &mut Output::new(false)).map_err(Failure::from)
+        };
+        check().unwrap();
+        let objects =
+            ["snapshots", "logs"].map(|it| dir.path().join(format!("{HISTORY:016x}/{it}")));
+        let objects = Vec::from_iter(objects.iter().flat_map(|it| fs::read_dir(it).unwrap()));
+        assert!(objects.len() > 3);
+        for path in objects.into_iter().map(|it| it.unwrap().path()) {
+            let intact = fs::read(&path).unwrap();
+            let mut damaged = intact.clone();
+            damaged[intact.len() / 2] ^= 1;
+            fs::write(&path, damaged).unwrap();
+            assert_eq!(check().unwrap_err().exit, Exit::Problems, "{path:?}");
+            fs::write(&path, intact).unwrap();
         }
     }
 }
