@@ -176,7 +176,7 @@ pub(crate) fn check_all(
         if let Some(newest) = list_logs(disk.as_ref(), logs)?.pop() {
             report.live_log =
                 roo_store::recovery::is_live_copy(disk.as_ref(), snapshots).then_some(newest.path);
-            log::check_without_digests(logs, &mut report)?;
+            log::check_without_digests(logs, snapshots, &mut report)?;
         }
         Ok(report.is_intact)
     })

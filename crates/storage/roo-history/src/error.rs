@@ -30,6 +30,11 @@ pub enum HistoryError {
         begin: i64,
         wanted: i64,
     },
+    #[error(
+        "the logs from {last} to {next} are no longer in {dir}; choose a point in time before or \
+         after them, or use a continuous backup"
+    )]
+    Purged { dir: String, last: Zxid, next: Zxid },
     #[error("the backup ends at {last}, before {wanted}")]
     AfterLogs { last: Zxid, wanted: Zxid },
     #[error(

@@ -16,10 +16,11 @@ use roo_state::state::State;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::file_name::{LogFile, SnapshotFile, list_logs};
+use roo_store::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use roo_store::log::reader::{FileReader, LogReader, Record};
 use roo_store::log::record::payload_time;
 use roo_store::recovery;
+use roo_store::snapshot_file::looks_complete;
 
 use crate::error::HistoryError;
 use crate::replay::{Replay, decode};
@@ -110,7 +111,12 @@ impl History {
     /// If the files are damaged or don't reach back to `start`.
     pub fn state_from(&self, start: Zxid, end: Zxid) -> Result<Replay, HistoryError> {
         let mut replay = self.snapshot_before(start)?;
-        self.replay(&mut replay, end, |_| Ok::<(), StoreError>(()))?;
+        let replayed = self.replay(&mut replay, end, |_| Ok::<(), StoreError>(()));
+        // A gap after a damaged snapshot isn't the problem: that snapshot would have covered it.
+        replayed.map_err(|error| match replay.skipped {
+            Some(_) => error.into(),
+            None => self.explain(error, replay.state.last_zxid()),
+        })?;
         replay.state.repair_after_load();
         Ok(replay)
     }
@@ -214,7 +220,16 @@ impl History {
     /// # Errors
     /// If the directories can't be read.
     pub fn start(&self) -> Result<Option<Point>, StoreError> {
-        for SnapshotFile { zxid, .. } in self.candidates()?.into_iter().rev() {
+        // No snapshot before this zxid reaches the end of the logs.
+        let mut earliest = Zxid(i64::MIN);
+        for file in list_snapshots(self.disk.as_ref(), &self.snapshots)?
+            .iter()
+            .rev()
+        {
+            let zxid = file.zxid;
+            if zxid < earliest || !self.is_candidate(file) {
+                continue;
+            }
             let mut reader = self.records_after(zxid)?;
             let mut first = None;
             loop {
@@ -224,15 +239,22 @@ impl History {
                     Err(_) => break,
                 }
             }
+            earliest = reader
+                .after_gap()
+                .map_or(reader.last_zxid(), |it| Zxid(it.0 - 1));
         }
         Ok(None)
     }
 
     /// The newest usable snapshot that contains no change after `wanted`.
     pub(crate) fn snapshot_before(&self, wanted: Zxid) -> Result<Replay, HistoryError> {
-        let files = self.candidates()?;
+        let files = list_snapshots(self.disk.as_ref(), &self.snapshots)?;
+        let mut candidates = files.iter().filter(|file| self.is_candidate(file));
         let mut skipped = None;
-        for file in files.iter().filter(|file| file.zxid <= wanted) {
+        for file in files
+            .iter()
+            .filter(|file| file.zxid <= wanted && self.is_candidate(file))
+        {
             match read_snapshot(self.disk.as_ref(), file, &self.settings) {
                 // Apache's servers write changes into a snapshot that come after its zxid.
                 Ok(snapshot) if snapshot.comparable_after() > wanted => {}
@@ -247,20 +269,38 @@ impl History {
             }
         }
         let dir = self.display_name(&self.snapshots);
-        Err(match (skipped, files.last().map(|file| file.zxid)) {
-            (Some(error), _) => error.into(),
-            (None, Some(oldest)) => HistoryError::BeforeSnapshots {
-                dir,
-                oldest,
-                wanted,
+        Err(
+            match (skipped, candidates.next_back().map(|file| file.zxid)) {
+                (Some(error), _) => error.into(),
+                (None, Some(oldest)) => HistoryError::BeforeSnapshots {
+                    dir,
+                    oldest,
+                    wanted,
+                },
+                (None, None) => HistoryError::NoSnapshots { dir },
             },
-            (None, None) => HistoryError::NoSnapshots { dir },
-        })
+        )
     }
 
-    /// The snapshots that look complete, newest first.
-    fn candidates(&self) -> Result<Vec<SnapshotFile>, StoreError> {
-        Ok(recovery::snapshots(self.disk.as_ref(), &self.snapshots)?.candidates)
+    /// Whether a snapshot looks complete. One that can't be read counts, so that loading it reports why.
+    fn is_candidate(&self, file: &SnapshotFile) -> bool {
+        looks_complete(self.disk.as_ref(), file).unwrap_or(true)
+    }
+
+    /// Explains the error that ended a replay. Missing records aren't damage if a later snapshot has their
+    /// changes: a server keeps the files from before its first start while it purges newer ones.
+    fn explain(&self, error: StoreError, last: Zxid) -> HistoryError {
+        let purged = || {
+            let mut reader = self.records_after(last).ok()?;
+            reader.next_record().err()?;
+            let before_next = Zxid(reader.after_gap()?.0 - 1);
+            let files = list_snapshots(self.disk.as_ref(), &self.snapshots).ok()?;
+            let resumes = |it: &&SnapshotFile| it.zxid >= before_next && self.is_candidate(it);
+            let next = files.iter().rfind(resumes)?.zxid;
+            let dir = self.display_name(&self.logs);
+            Some(HistoryError::Purged { dir, last, next })
+        };
+        purged().unwrap_or(error.into())
     }
 
     fn records_after(&self, zxid: Zxid) -> Result<LogReader, StoreError> {

@@ -163,7 +163,7 @@ impl Snapshots {
     }
 }
 
-/// Lists the snapshots of a directory.
+/// Lists the newest snapshots of a directory, which a start may try.
 ///
 /// # Errors
 /// If the directory or a file cannot be read.
@@ -180,11 +180,12 @@ pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Snapshots, StoreError> {
             }
         });
         if is_candidate? {
-            if found.candidates.len() < MAX_CANDIDATES {
-                found.candidates.push(file);
-            }
+            found.candidates.push(file);
         } else {
             found.unfinished.push(file);
+        }
+        if found.candidates.len() == MAX_CANDIDATES {
+            break;
         }
     }
     Ok(found)

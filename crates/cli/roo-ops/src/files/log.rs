@@ -31,7 +31,7 @@ pub(super) fn dump(path: &Path, report: &mut Report<'_>) -> Result<bool> {
 /// is valid.
 pub(super) fn check(path: &Path, snapshot: Option<&Path>, report: &mut Report<'_>) -> Result<bool> {
     let files = files(path)?;
-    let resume_zxid = check_records(path, &files, report)?;
+    let resume_zxid = check_records(path, directory(snapshot.unwrap_or(path)), &files, report)?;
     // A replay of unreadable records would only repeat the same errors.
     if report.is_intact {
         check_digests(path, &files, snapshot, resume_zxid, report)?;
@@ -40,20 +40,29 @@ pub(super) fn check(path: &Path, snapshot: Option<&Path>, report: &mut Report<'_
 }
 
 /// Checks all logs in a directory, but not their digests.
-pub(super) fn check_without_digests(dir: &Path, report: &mut Report<'_>) -> Result<()> {
-    check_records(dir, &files(dir)?, report)?;
+pub(super) fn check_without_digests(
+    dir: &Path,
+    snapshots: &Path,
+    report: &mut Report<'_>,
+) -> Result<()> {
+    check_records(dir, snapshots, &files(dir)?, report)?;
     Ok(())
 }
 
 /// Checks that every record is readable and, for a directory, that none is missing. If the logs
-/// have gaps whose changes are in a snapshot, returns the zxid at which they resume after the last
+/// have gaps whose changes are in one of `snapshots`, returns the zxid at which they resume after the last
 /// gap.
-fn check_records(path: &Path, files: &[LogFile], report: &mut Report<'_>) -> Result<Option<Zxid>> {
+fn check_records(
+    path: &Path,
+    snapshots: &Path,
+    files: &[LogFile],
+    report: &mut Report<'_>,
+) -> Result<Option<Zxid>> {
     for file in files {
         read_file(file, report, false)?;
     }
     if report.is_intact && path.is_dir() {
-        return check_sequence(path, files, report);
+        return check_sequence(path, snapshots, files, report);
     }
     Ok(None)
 }
@@ -161,7 +170,12 @@ pub(super) fn text(
 /// Looks for missing records within and between files. A gap isn't damage if a snapshot contains
 /// its changes: a server may keep the files from before its first start while it purges newer ones.
 /// Returns the zxid at which the logs resume after the last such gap.
-fn check_sequence(dir: &Path, files: &[LogFile], report: &mut Report<'_>) -> Result<Option<Zxid>> {
+fn check_sequence(
+    dir: &Path,
+    snapshots: &Path,
+    files: &[LogFile],
+    report: &mut Report<'_>,
+) -> Result<Option<Zxid>> {
     let first = files.first().map_or(0, |file| file.zxid.0);
     let disk = Arc::clone(&report.disk);
     let synced = report.live_log.as_ref().map(|_| Zxid::ZERO);
@@ -170,7 +184,7 @@ fn check_sequence(dir: &Path, files: &[LogFile], report: &mut Report<'_>) -> Res
         LogReader::after(Arc::clone(&disk), dir, base, MAX_PAYLOAD)
             .map(|it| it.synced_up_to(synced))
     };
-    let snapshots = list_snapshots(disk.as_ref(), dir)?;
+    let snapshots = list_snapshots(disk.as_ref(), snapshots)?;
     let newest = snapshots.iter().find(|file| !file.temporary);
     let mut resume_zxid = None;
     let mut records = 0;

@@ -83,3 +83,31 @@ fn a_damaged_snapshot_is_skipped() {
     assert_eq!(replay.records, 2);
     assert_eq!(replay.skipped.unwrap().path(), newest.path);
 }
+
+#[test]
+fn the_oldest_of_many_snapshots_can_be_restored_and_a_purged_range_is_no_damage() {
+    let old = Vec::from_iter((1..=150).map(|zxid| (zxid, zxid)));
+    let history = history(&[&old, &[(201, 201), (202, 202)]]);
+    let mut state = LoadedSnapshot::empty(&history.settings).state;
+    for zxid in (10..=140).chain([200]) {
+        state.set_last_zxid(Zxid(zxid));
+        write_snapshot(
+            &history.disk,
+            &history.snapshots,
+            &mut state,
+            Compression::Plain,
+        )
+        .unwrap();
+    }
+    for zxid in [5, 149, 201] {
+        assert_eq!(last(&history, Moment::Zxid(Zxid(zxid))).unwrap(), zxid);
+    }
+    assert_eq!(history.start().unwrap().unwrap().zxid, Zxid(200));
+    for moment in [Moment::Zxid(Zxid(170)), Moment::Time(WallTime(170))] {
+        let error = last(&history, moment).unwrap_err().to_string();
+        assert!(
+            error.starts_with("the logs from 0x96 to 0xc8 are no longer in /d"),
+            "{error}"
+        );
+    }
+}
