@@ -56,8 +56,8 @@ pub struct MigrateArguments {
 enum Command {
     /// Check whether the servers of Apache ZooKeeper can be replaced one by one.
     ///
-    /// Reads the configuration of one of them, and asks the running ensemble. Says what RooKeeper
-    /// does differently, and how much memory and disk space it needs. Changes nothing.
+    /// Reads the configuration of one of them, and compares the running servers as `verify` does.
+    /// Says what RooKeeper does differently, and how much memory and disk space it needs. Changes nothing.
     #[command(after_help = format!("{EXIT_CODES}
 
 Examples:
@@ -163,7 +163,7 @@ async fn check(
     let connect = old_config.with_default_servers(connect)?;
     let status = survey::query_ensemble(&connect).await?;
     let stats = ServerStats::fetch_all(&FourLetterClient::new(&connect)?, &status.servers).await;
-    let mut findings = health::findings(&status);
+    let (mut findings, _) = compare_servers(&connect, &status).await?;
     findings.extend(health::preflight_findings(&status));
     let config = old_config.config.as_ref();
     findings.extend(resources::findings(&stats, config));
@@ -204,7 +204,7 @@ async fn verify(
     let began = Instant::now();
     let mut last_reported = None;
     loop {
-        let report = compare_servers(&connect).await?;
+        let report = verification(&connect).await?;
         let blocker = report.first_blocker();
         if blocker.is_none() || began.elapsed() >= wait.unwrap_or_default() {
             return report.print(out);
@@ -217,11 +217,13 @@ async fn verify(
     }
 }
 
-/// Compares all servers.
-async fn compare_servers(connect: &ConnectArguments) -> Result<Report, Failure> {
+/// Checks the ensemble's health, and compares all servers. Also returns how the data was found to be equal.
+async fn compare_servers(
+    connect: &ConnectArguments,
+    status: &EnsembleHealth,
+) -> Result<(Vec<Finding>, String), Failure> {
     let four_letter = FourLetterClient::new(connect)?;
-    let status = survey::query_ensemble(connect).await?;
-    let mut findings = health::findings(&status);
+    let mut findings = health::findings(status);
     let mut method = String::new();
     // Servers that are down or have no leader can't be compared.
     if !findings.iter().any(|it| it.severity == Severity::Error) {
@@ -232,6 +234,12 @@ async fn compare_servers(connect: &ConnectArguments) -> Result<Report, Failure> 
         findings.extend(trees.findings);
         method = trees.evidence;
     }
+    Ok((findings, method))
+}
+
+async fn verification(connect: &ConnectArguments) -> Result<Report, Failure> {
+    let status = survey::query_ensemble(connect).await?;
+    let (findings, method) = compare_servers(connect, &status).await?;
     let progress = progress(migrated_count(&status), status.servers.len());
     let success_text = format!("{progress} All have the same data{method}.");
     Ok(Report::new(status, findings, "Stop", success_text))
