@@ -212,6 +212,8 @@ tests:
         values: '0x10 2097152x10'
       - series: 'roo_disk_size_bytes{instance="zk1", directory="dataLogDir"}'
         values: '100x20'
+      - series: 'roo_sequence_numbers_used{instance="zk1"}'
+        values: '0x10 1610612736x10'
       - series: 'fsynctime_sum{instance="zk1"}'
         values: '0+60000x30'
       - series: 'fsynctime_count{instance="zk1"}'
@@ -221,6 +223,15 @@ tests:
       - series: 'snapshot_error_count{instance="zk1"}'
         values: '0x5 1x15'
     alert_rule_test:
+      - alertname: RooKeeperSequenceRunsOut
+        eval_time: 9m
+      - alertname: RooKeeperSequenceRunsOut
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: zk1}
+            exp_annotations:
+              summary: A node on zk1 has used 75% of its sequence numbers.
+              runbook: operations/alerts.html#rookeepersequencerunsout
       - alertname: RooKeeperDiskTooSmall
         eval_time: 9m
       - alertname: RooKeeperDiskTooSmall

@@ -59,6 +59,9 @@ pub struct ServerStatus {
     /// The days until the log disk is full, extrapolated from the last day's growth.
     pub disk_days: Option<u64>,
     pub tree_memory: Option<TreeMemory>,
+    /// How many sequence numbers one node has used, if they run out. It names no path, because the status
+    /// needs no login.
+    pub longest_sequence: Option<u32>,
     /// What expires in the server's own files. It names no clients, because the status needs no login.
     pub expirations: Vec<Expiration>,
     /// `None` if the server runs no continuous backup.

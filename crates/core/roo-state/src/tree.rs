@@ -31,6 +31,7 @@ mod loading;
 mod memory;
 mod node;
 mod order;
+mod sequences;
 mod snapshot_cursor;
 use blobs::{Blob, Blobs};
 use extras::{Extras, ParentInfo};
@@ -73,6 +74,8 @@ pub struct Tree {
     ephemeral_count: usize,
     /// Containers and TTL nodes.
     expirable: BTreeSet<NodeId>,
+    /// The nodes whose counter for sequential children is near its end, or beyond it.
+    long_sequences: BTreeSet<NodeId>,
     /// For nodes with many children: the children in creation order, by the parent's slot.
     child_orders: BTreeMap<u32, order::Order>,
     /// The running snapshots, by id.
@@ -137,6 +140,7 @@ impl Tree {
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
             expirable: BTreeSet::new(),
+            long_sequences: BTreeSet::new(),
             child_orders: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             snapshots_begun: 0,
@@ -530,6 +534,7 @@ impl Tree {
             self.stat_hash = self.stat_hash.wrapping_add(digest::stat_hash(&new.stat));
         }
         self.register_kind(id, new.stat.ephemeral_owner);
+        self.track_sequence(id, 0, new.stat.cversion);
         id
     }
 
@@ -632,6 +637,7 @@ impl Tree {
         }
         self.digest = self.digest.wrapping_sub(self.digest_of(id));
         self.unregister_kind(id, stat.ephemeral_owner);
+        self.track_sequence(id, stat.cversion, 0);
         self.bytes -= (path_bytes + self.at(id).data_len()) as u64;
 
         let node = core::mem::take(self.at_mut(id));
@@ -760,6 +766,7 @@ impl Tree {
         }
         if stat != old {
             self.extras.set_stat(self.nodes.at_mut(id.0), &stat);
+            self.track_sequence(id, old.cversion, stat.cversion);
         }
         self.digest = self.digest.wrapping_add(self.digest_of(id));
     }

@@ -129,6 +129,14 @@ groups:
             more, or the server will remove snapshots and logs that it should keep.
           runbook: operations/alerts.html#rookeeperdisktoosmall
 
+      - alert: RooKeeperSequenceRunsOut
+        expr: roo_sequence_numbers_used / 2 ^ 31 > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A node on {{ $labels.instance }} has used {{ $value | humanizePercentage }} of its sequence numbers.
+          runbook: operations/alerts.html#rookeepersequencerunsout
+
       - alert: RooKeeperDiskStalled
         expr: roo_log_sync_age_seconds > 5
         labels:

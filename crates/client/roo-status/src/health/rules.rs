@@ -68,6 +68,7 @@ pub enum Rule {
     ConfiguredServers,
     DiskSpace,
     Memory,
+    SequenceNumbers,
     SlowSyncs,
     ReplicationLag,
     Certificate,
@@ -153,6 +154,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::DiskSpace, Check::Server(log_disk)),
     (Rule::DiskSpace, Check::Server(snapshot_disk)),
     (Rule::Memory, Check::Server(memory)),
+    (Rule::SequenceNumbers, Check::Ensemble(sequence_numbers)),
     (Rule::Certificate, Check::Ensemble(server_expirations)),
     (Rule::Certificate, Check::Ensemble(ensemble_expirations)),
     (Rule::Trust, Check::Ensemble(trust_advice)),
@@ -293,6 +295,16 @@ fn memory(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
         "at the limit, writes that add nodes or data are refused",
         "delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes",
     ))
+}
+
+/// Only a warning, because the servers are healthy, and the node may have no sequential children.
+fn sequence_numbers(view: &View<'_>) -> Vec<Finding> {
+    let used = view.statuses().filter_map(|it| it.longest_sequence).max();
+    Vec::from_iter(used.map(|used| warning(
+        format!("a node has used {} % of its sequence numbers", (u64::from(used) * 100) >> 31),
+        "beyond 100 %, a lock below that node can have two holders, and a queue loses its order",
+        "find the node with `roo events`; stop the applications that use it, delete it, and start them again",
+    )))
 }
 
 fn slow_syncs(

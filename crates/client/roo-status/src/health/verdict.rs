@@ -88,6 +88,7 @@ const fn title(rule: Rule) -> &'static str {
         Rule::ReplicationLag => "stale data on",
         Rule::FailingDisk => "failing disk on",
         Rule::Memory => "low memory on",
+        Rule::SequenceNumbers => "few sequence numbers left on",
         Rule::OpenFiles => "too many open files on",
         Rule::PeerRefused | Rule::PeerUnreachable => "failed peer connections on",
         Rule::Recovering | Rule::RecentDamage | Rule::ForcedRecovery => "damaged data on",

@@ -189,3 +189,20 @@ proptest! {
         prop_assert_eq!(tree.data_size(), bytes);
     }
 }
+
+#[test]
+fn the_longest_sequence_is_known_from_three_quarters_on_until_its_node_is_deleted() {
+    let mut tree = Tree::new(Rules::default(), 3);
+    let [a, b] = ["/a", "/b"].map(|path| insert(&mut tree, path, None));
+    let mut set = |node, cversion| {
+        tree.change_stat(node, |stat| stat.cversion = cversion);
+        tree.longest_sequence()
+    };
+    assert_eq!(set(a, (3 << 29) - 1), None);
+    assert_eq!(set(a, 3 << 29), Some((a, 3 << 29)));
+    assert_eq!(set(b, i32::MIN), Some((b, 1 << 31)));
+    tree.remove(b);
+    assert_eq!(tree.longest_sequence(), Some((a, 3 << 29)));
+    tree.remove(a);
+    assert_eq!(tree.longest_sequence(), None);
+}

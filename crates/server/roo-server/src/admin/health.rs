@@ -2,16 +2,18 @@
 //! (*findings*), and whether it's *recovering*, which means that it may have lost data and needs a
 //! leader's copy.
 //!
-//! A periodic check also logs a failing disk or a tree that is close to its memory limit, and picks
-//! up the requests that `roo recover` leaves in the data directory.
+//! A periodic check also logs a failing disk, and a tree that runs out of memory or sequence
+//! numbers. And it picks up the requests that `roo recover` leaves in the data directory.
 
 use std::sync::atomic::Ordering;
 
 use roo_proto::ids::{Time, WallTime};
+use roo_status::events::{Event, Kind, Level};
 use roo_status::recovery::{Damage, HealthStatus};
 use roo_store::data_dir::{DataDir, VERSION_DIR};
 use roo_store::health::{Finding, MAX_FINDINGS};
 use roo_telemetry::disk_monitor::DiskUsage;
+use roo_telemetry::event_log::event;
 
 use super::Admin;
 use super::local_status::millis;
@@ -65,6 +67,8 @@ pub(super) struct HealthWatch {
     reported: Option<WallTime>,
     /// When the last warning about memory was logged.
     memory_warning: Option<Time>,
+    /// When the last warning about sequence numbers was logged.
+    sequence_warning: Option<Time>,
 }
 
 impl HealthWatch {
@@ -77,6 +81,7 @@ impl HealthWatch {
         }
         self.last_checked = Some(now);
         self.check_memory(admin, now);
+        self.check_sequences(admin, now);
         let (health, now) = (
             admin.shared.health.lock().clone(),
             admin.shared.clock.wall(),
@@ -92,6 +97,27 @@ impl HealthWatch {
             );
         }
         forced_recovery::check_mailbox(&admin.shared);
+    }
+
+    fn check_sequences(&mut self, admin: &Admin, now: Time) {
+        let is_recent = |at| now.millis_since(at) < 24 * roo_units::HOUR_MS;
+        if !self.sequence_warning.is_some_and(is_recent)
+            && let Some(state) = admin.shared.state.read_within(std::time::Duration::ZERO)
+            && let Some((node, used)) = state.tree.longest_sequence()
+        {
+            self.sequence_warning = Some(now);
+            let path = state.tree.path_of(node);
+            drop(state);
+            let percent = (u64::from(used) * 100) >> 31;
+            let text = format!(
+                "a node has used {percent} % of its sequence numbers; at their end, its locks and \
+                 queues break. Stop the applications that use it, delete it, and start them again"
+            );
+            admin.shared.events.record(Event {
+                paths: vec![path],
+                ..event(Kind::Log, Level::Warning, text)
+            });
+        }
     }
 
     fn check_memory(&mut self, admin: &Admin, now: Time) {

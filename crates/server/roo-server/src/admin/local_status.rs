@@ -36,6 +36,7 @@ impl Admin {
         let since = shared.ensemble.role.lock().1;
         let state = shared.state.read_within(STATE_LOCK_TIMEOUT);
         let tree_memory = state.as_ref().map(|it| tree_memory(it, &self.config));
+        let longest_sequence = state.as_ref().and_then(|it| it.tree.longest_sequence());
         let tree = state.map(|state| {
             let nodes = state.tree.node_count() + 1;
             (state.last_zxid(), state.sessions().len(), nodes)
@@ -66,6 +67,7 @@ impl Admin {
             client_port: self.client_address().map(|address| address.port()),
             secure_client_port: secure_address.map(|address| address.port()),
             tree_memory,
+            longest_sequence: longest_sequence.map(|(_, used)| used),
             is_disk_full: self.is_disk_full(),
             disk_days: self.disk_forecast.days_until_full(),
             expirations: shared.server_expirations(),

@@ -117,6 +117,10 @@ fn each_problem_of_a_server_is_found() {
             "server 2: znodes use 7.0 MiB of the 8.0 MiB allowed; for more room, set memoryLimitBytes=300M",
         ),
         (
+            |it, _| it.longest_sequence = Some(7 << 28),
+            "a node has used 87 % of its sequence numbers",
+        ),
+        (
             |it, _| (it.role, it.role_ms) = (Role::Looking, None),
             "server 2 has no leader",
         ),

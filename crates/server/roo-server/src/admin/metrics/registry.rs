@@ -562,6 +562,11 @@ const COMPUTED: &[Metric] = &[
         |sample| Some(sample.tree.as_ref()?.memory.used_bytes.into()),
     ),
     gauge(
+        "roo_sequence_numbers_used",
+        "The most sequence numbers that one znode has used, out of 2^31; 0 below three quarters of that.",
+        |sample| Some(sample.tree.as_ref()?.longest_sequence.into()),
+    ),
+    gauge(
         "roo_znode_memory_limit_bytes",
         "The znodes' share of memoryLimitBytes.",
         |sample| Some(sample.tree.as_ref()?.memory.limit_bytes.into()),
@@ -602,7 +607,7 @@ const COMPUTED: &[Metric] = &[
     ),
     gauge(
         "roo_last_scrub_seconds",
-        "When all files were last found intact or repaired, in seconds since 1970.",
+        "When scrubbing last found the files intact or repaired them, in seconds since 1970.",
         |sample| Some(sample.last_scrub_seconds()?.into()),
     ),
     gauge(

@@ -56,6 +56,7 @@ pub(super) struct Tree {
     pub(super) ephemerals: usize,
     pub(super) data_bytes: u64,
     pub(super) memory: TreeMemory,
+    pub(super) longest_sequence: u64,
     pub(super) sessions: usize,
     pub(super) quotas: Vec<Quota>,
 }
@@ -221,6 +222,10 @@ fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
         ephemerals: state.ephemeral_count(),
         data_bytes: state.tree.data_size(),
         memory: tree_memory(&state, config),
+        longest_sequence: state
+            .tree
+            .longest_sequence()
+            .map_or(0, |(_, used)| used.into()),
         sessions: state.sessions().len(),
         quotas: state.quota_usages().map(quota).collect(),
     })

@@ -1,0 +1,35 @@
+//! Finds the nodes whose sequence numbers run out. A node's `cversion` counts the children that it ever
+//! had, and numbers the next sequential one. After 2^31, those sort before older ones, which breaks locks
+//! and queues.
+
+use super::{NodeId, Tree};
+
+/// Three quarters of the sequence numbers. At 100 creates a second, the rest lasts for two months.
+const WARNING_THRESHOLD: u32 = 3 << 29;
+
+const fn is_long(cversion: i32) -> bool {
+    cversion.cast_unsigned() >= WARNING_THRESHOLD
+}
+
+impl Tree {
+    /// The node that has used the most sequence numbers, and their count, if that is over three quarters of
+    /// them. From 2^31 on, they have wrapped around.
+    #[must_use]
+    pub fn longest_sequence(&self) -> Option<(NodeId, u32)> {
+        /// Bounds the work. It takes days to exhaust one counter, but a restore can bring in any number.
+        const MAX_COMPARED: usize = 1_000;
+        let used = |id: &NodeId| (*id, self.persisted(*id).cversion.cast_unsigned());
+        let nodes = self.long_sequences.iter().take(MAX_COMPARED);
+        nodes.map(used).max_by_key(|(_, used)| *used)
+    }
+
+    /// Call this when a node's `cversion` changes. It's 0 while the node doesn't exist.
+    #[inline]
+    pub(super) fn track_sequence(&mut self, id: NodeId, old: i32, new: i32) {
+        match (is_long(old), is_long(new)) {
+            (false, true) => drop(self.long_sequences.insert(id)),
+            (true, false) => drop(self.long_sequences.remove(&id)),
+            _ => {}
+        }
+    }
+}
