@@ -376,6 +376,10 @@ impl Storage {
                 force_sync: true,
                 direct: true,
             },
+            purge: Some(PurgePolicy {
+                retain: 3,
+                is_configured: true,
+            }),
             max_record_bytes: MAX_PAYLOAD,
             max_unapplied_bytes: options.max_unapplied_bytes,
             max_batch_records: Knob::new("records per sync", 1000, 8).get(),

@@ -1,4 +1,4 @@
-//! Settings for scrubbing: the periodic check of all logs and snapshots for damage.
+//! Settings for scrubbing: the periodic check of the logs and snapshots for damage.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ settings! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ScrubSettings {}
     keys {
-        /// Time in ms between two checks of all logs and snapshots. The first one begins within a
+        /// Time in ms between two checks of the logs and snapshots. The first one begins within a
         /// minute of the start. With 0, the server only checks them after it has found damage.
         "scrub.intervalMs" => interval: Duration = Duration::from_secs(6 * 3600), millis,
             "21600000 (6 hours)";

@@ -98,7 +98,6 @@ impl ServerConfig {
             bytes: with_growth(tree.snapshot_bytes()),
             compression: self.snapshot_compression,
             retain: self.snap_retain_count,
-            exempt_upto: None,
         };
         let rounded = |bytes: u64| bytes.checked_next_multiple_of(STEP_BYTES).unwrap_or(bytes);
         Sizing {

@@ -8,12 +8,13 @@
 use std::path::Path;
 
 use roo_base::java_text::file_timestamp;
-use roo_proto::ids::WallTime;
+use roo_proto::ids::{WallTime, Zxid};
 use roo_replica::event::LogLimits;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
+use roo_store::meta::Meta;
 use roo_store::obsolete_files;
 use roo_store::replaced_files::{self, ReplacedFiles, lost_names};
 use roo_store::retention::{self, Exemptions, PurgeReport, UnsavedLogs};
@@ -161,8 +162,24 @@ pub(crate) fn log_lost_writes(disk: &dyn Disk, dir: &DataDir) {
     }
 }
 
-/// Logs where replaced files are kept, and removes the oldest such directories if there are too many.
-pub fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk, message: &str) {
+/// The zxid up to which the server never removes logs and snapshots by itself: all of them without a
+/// `purge`, and those that it has inherited unless the operator has set an autopurge key.
+#[must_use]
+pub fn kept_upto(meta: &Meta, purge: Option<PurgePolicy>) -> Option<Zxid> {
+    match purge {
+        None => Some(Zxid(i64::MAX)),
+        Some(purge) => meta.newest_inherited_file.filter(|_| !purge.is_configured),
+    }
+}
+
+/// Logs where files were moved aside, and removes the oldest such directories if there are too many.
+/// Directories with files up to [`kept_upto`] are never removed.
+pub fn clean_up_after(
+    replaced_files: &ReplacedFiles,
+    disk: &dyn Disk,
+    kept_upto: Option<Zxid>,
+    message: &str,
+) {
     let made = replaced_files.created_dirs();
     if made.is_empty() {
         return;
@@ -175,18 +192,18 @@ pub fn log_replaced_files(replaced_files: &ReplacedFiles, disk: &dyn Disk, messa
             path.display()
         );
     };
-    if let Err(error) = replaced_files.remove_older(disk, log) {
+    let protected = replaced_files.protect(disk, kept_upto);
+    if let Err(error) = protected.and_then(|()| replaced_files.remove_older(disk, log)) {
         tracing::warn!(%error, "cannot remove files that were put aside earlier");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use roo_proto::ids::Zxid;
     use roo_store::disk::Space;
     use roo_store::file_name::{Compression, list_logs};
     use roo_store::sim_disk::SimDisk;
-    use roo_store::space::SnapshotPlan;
+    use roo_store::space::{FileSizes, SnapshotPlan};
 
     use super::*;
 
@@ -222,16 +239,16 @@ mod tests {
                 total: 1 << 40,
                 device: 0,
             });
-            Volumes::measure(
+            Ok(Volumes::measure(
                 &disk,
                 &dir,
+                &FileSizes::list(&disk, &dir, None)?,
                 SnapshotPlan {
                     bytes: 2,
                     compression: Compression::Plain,
                     retain: 3,
-                    exempt_upto: None,
                 },
-            )
+            ))
         };
         let unsaved = Some(UnsavedLogs {
             after: Zxid::ZERO,

@@ -8,6 +8,8 @@ use roo_proto::ids::ServerId;
 use roo_store::file_name::Compression;
 use roo_store::log::writer::LogOptions;
 
+use crate::cleanup::PurgePolicy;
+
 /// How a server loads and writes its files.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -22,6 +24,8 @@ pub struct NodeConfig {
     /// Whether logs are accepted without a snapshot (`snapshot.trust.empty`).
     pub trusts_logs_alone: bool,
     pub log: LogOptions,
+    /// Which old files the server removes; `None` if it keeps all.
+    pub purge: Option<PurgePolicy>,
     /// The size of the largest record that can be read.
     pub max_record_bytes: usize,
     /// A member's start leaves up to this many bytes at the end of the log unapplied, because they may

@@ -23,7 +23,7 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
 use roo_store::replaced_files::{Reason, ReplacedFiles};
-use roo_store::scrub::{self, Baseline, ReadSnapshot};
+use roo_store::scrub::{self, Baseline, Findings, OldFiles, ReadSnapshot};
 use roo_store::store::Store;
 use thiserror::Error;
 
@@ -46,19 +46,23 @@ pub enum ScrubAbort {
 pub struct Scrubber {
     /// The damage that was reported but isn't repaired yet, so that retries don't report it again.
     unrepaired: Option<String>,
+    /// The old files for the next pass.
+    pub old_files: OldFiles,
 }
 
 /// A pass that has repaired the metadata files, and has yet to read the logs and snapshots.
 #[derive(Debug)]
 pub struct Pass {
     baseline: Baseline,
+    old_files: OldFiles,
 }
 
 /// A pass that has read the logs and snapshots.
 #[derive(Debug)]
 pub struct CheckedPass {
     baseline: Baseline,
-    damage: Result<Vec<StoreError>, StoreError>,
+    findings: Result<Findings, StoreError>,
+    next_old_files: OldFiles,
 }
 
 /// A repair that has rolled the log, and needs a snapshot.
@@ -94,7 +98,11 @@ impl Scrubber {
             }
         }
         repaired?;
-        Ok(Pass { baseline })
+        let old_files = self.old_files.clone();
+        Ok(Pass {
+            baseline,
+            old_files,
+        })
     }
 
     /// Reports the damage that `pass` has found, and rolls the log, so that no damaged file is
@@ -109,8 +117,14 @@ impl Scrubber {
         now: WallTime,
     ) -> Result<Option<Repair>, ScrubAbort> {
         ensure_current(store, &pass.baseline)?;
-        let damage = pass.damage?;
+        let Findings { damage, skipped } = pass.findings?;
+        if let Some(error) = skipped.first() {
+            let (files, error) = (skipped.len(), error.problem());
+            tracing::info!(files, %error, "scrubbing has skipped old files that no restart needs");
+        }
         if damage.is_empty() {
+            // Only move on now, so that a repair that fails is tried again.
+            self.old_files = pass.next_old_files;
             self.unrepaired = None;
             return Ok(None);
         }
@@ -141,17 +155,18 @@ impl Scrubber {
 }
 
 impl Pass {
-    /// Reads all logs and snapshots. The next step returns any error, because a change of the history
+    /// Reads the logs and snapshots. The next step returns any error, because a change of the history
     /// may have caused it.
     #[must_use]
     pub fn check(
-        self,
+        mut self,
         disk: &Arc<dyn Disk>,
         dir: &DataDir,
         read: &ReadSnapshot<'_>,
     ) -> CheckedPass {
         CheckedPass {
-            damage: scrub::check(disk, dir, &self.baseline, read),
+            findings: scrub::check(disk, dir, &self.baseline, &mut self.old_files, read),
+            next_old_files: self.old_files,
             baseline: self.baseline,
         }
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::{Time, WallTime};
+use roo_proto::ids::{Time, WallTime, Zxid};
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, ClusterId, Recovering};
 use roo_replica::Replica;
@@ -34,7 +34,9 @@ use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
-use crate::cleanup::{log_lost_writes, log_replaced_files, make_room, remove_obsolete_files};
+use crate::cleanup::{
+    clean_up_after, kept_upto, log_lost_writes, make_room, remove_obsolete_files,
+};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;
@@ -191,7 +193,11 @@ impl Startup {
         if let (Some(error), OnDamage::Accept) = (&opened.needs_space, self.on_damage) {
             return Err(error.clone());
         }
-        log_findings(&opened, disk);
+        log_findings(
+            &opened,
+            disk,
+            kept_upto(&store.meta().get(), self.config.purge),
+        );
         log_lost_writes(disk, dir);
         // An empty member that isn't recovering had the file `initialize` at an earlier start.
         let may_start_empty =
@@ -466,7 +472,7 @@ impl Node {
 }
 
 /// Logs what was wrong with the files, and what was done about it.
-fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
+fn log_findings(opened: &OpenReport, disk: &dyn Disk, kept_upto: Option<Zxid>) {
     for path in &opened.unfinished {
         tracing::warn!(file = %path.display(), "unfinished snapshot ignored");
     }
@@ -484,9 +490,10 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk) {
         }
     }
     if let Some(kept) = &opened.moved_aside {
-        log_replaced_files(
+        clean_up_after(
             kept,
             disk,
+            kept_upto,
             "the damaged files, and those after them, were moved to",
         );
     }

@@ -13,6 +13,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod cleaner;
+pub(crate) mod dir_cache;
 pub mod disk_space;
 pub(crate) mod host;
 pub mod loading;
@@ -54,6 +55,7 @@ pub fn node_config(config: &ServerConfig) -> NodeConfig {
             force_sync: config.force_sync,
             direct: config.direct_io,
         },
+        purge: purge::Purge::of(config).map(|it| it.policy),
         max_record_bytes: config.max_record_bytes(),
         max_unapplied_bytes: config.memory.storage_queue,
         max_batch_records: match config.group_commit.max_batch {

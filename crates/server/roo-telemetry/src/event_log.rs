@@ -14,8 +14,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roo_base::clock::wall_now;
 use roo_status::events::{Event, Kind, Level};
-use roo_store::disk::{Disk, OpenMode};
+use roo_store::disk::Disk;
 use roo_store::small_file;
+
+use crate::line_file::LineFile;
 
 /// The target of log lines that are in the event log already, and need no further rate limit.
 pub const TARGET: &str = "roo_events";
@@ -23,8 +25,6 @@ pub const TARGET: &str = "roo_events";
 /// The memory for the events of one kind. Details have as much again.
 const QUEUE_BYTES: usize = 160 * 1024;
 
-/// The file is written anew once this much has been appended.
-const MAX_APPENDED_BYTES: usize = 1 << 20;
 const MAX_FILE_BYTES: usize = 8 << 20;
 
 /// Further events of a kind within [`STORM_MS`] aren't logged, but summarised.
@@ -57,15 +57,12 @@ struct Queue {
 
 struct EventFile {
     disk: Arc<dyn Disk>,
-    path: PathBuf,
+    lines: LineFile,
     keeps_paths: bool,
     /// Whether the last write has failed, which was logged.
     is_failing: bool,
     /// The number of the last event in the file.
     saved: u64,
-    /// The file's length, and the one at which to write it anew. Both are 0 if its content is unknown.
-    bytes: usize,
-    max_bytes: usize,
 }
 
 fn memory_of(event: &Event) -> usize {
@@ -217,12 +214,10 @@ impl EventLog {
         saved.chain(own.map(|it| it.1)).for_each(|it| self.add(it));
         *self.file.lock() = Some(EventFile {
             disk,
-            path,
+            lines: LineFile::new(path),
             keeps_paths,
             is_failing: false,
             saved: 0,
-            bytes: 0,
-            max_bytes: 0,
         });
     }
 
@@ -231,8 +226,8 @@ impl EventLog {
         let Some(file) = &mut *self.file.lock() else {
             return;
         };
-        if file.bytes >= file.max_bytes {
-            (file.saved, file.bytes) = (0, 0);
+        if file.lines.needs_all() {
+            file.saved = 0;
         }
         let (events, latest) = self.find_after(file.saved, |_| true);
         file.saved = latest;
@@ -241,11 +236,10 @@ impl EventLog {
         }
         let result = file.write(events);
         let was_failing = std::mem::replace(&mut file.is_failing, result.is_err());
-        if let Err(error) = result {
-            file.max_bytes = 0;
-            if !was_failing {
-                tracing::warn!(%error, "cannot write {}, so a restart would lose the latest events", file.path.display());
-            }
+        if let Err(error) = result
+            && !was_failing
+        {
+            tracing::warn!(%error, "cannot write {}, so a restart would lose the latest events", file.lines.path().display());
         }
     }
 }
@@ -258,26 +252,14 @@ impl EventFile {
             serde_json::to_writer(&mut text, &event)?;
             text.push(b'\n');
         }
-        if self.bytes > 0 {
-            self.disk
-                .open(&self.path, OpenMode::Modify)?
-                .write_at(self.bytes as u64, &text)?;
-        } else {
-            let temporary = self.path.with_extension("tmp");
-            self.disk
-                .open(&temporary, OpenMode::Create)?
-                .write_at(0, &text)?;
-            self.disk.rename(&temporary, &self.path)?;
-            self.max_bytes = text.len() + MAX_APPENDED_BYTES;
-        }
-        self.bytes += text.len();
-        Ok(())
+        self.lines.write(self.disk.as_ref(), &text)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::line_file::MAX_APPENDED_BYTES;
 
     #[test]
     fn a_storm_is_summarised_and_displaces_no_other_event() {

@@ -12,5 +12,6 @@ pub mod audit;
 pub mod counters;
 pub mod disk_monitor;
 pub mod event_log;
+pub mod line_file;
 pub mod stats;
 pub mod traces;

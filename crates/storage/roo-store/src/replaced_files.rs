@@ -1,7 +1,7 @@
 //! Keeps the files that a leader's history replaces. They are moved to a directory next to
 //! `version-2`, which takes no time and lets an operator restore them. If `version-2` is a mount
 //! point, or its parent isn't writable, the directory is created inside it. Only the newest few of
-//! these directories are kept, but those with lost writes are never removed.
+//! these directories are kept, but those with lost writes or a file `keep` are never removed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,7 +13,7 @@ use roo_proto::knob::Knob;
 use crate::data_dir::{DataDir, VERSION_DIR};
 use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
 use crate::error::{IoContext, StoreError};
-use crate::file_name::TEMPORARY_PREFIX;
+use crate::file_name::{TEMPORARY_PREFIX, zxid_in_name};
 
 /// Why files are replaced; part of the directory's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +72,9 @@ const MAX_OLDER_BYTES: u64 = 4 << 30;
 /// the ensemble's history shares with them.
 const BRANCH_POINT_PREFIX: &str = "lost-after.";
 
+/// An empty file in a directory that the server never removes.
+const KEEP_FILE: &str = "keep";
+
 /// The format of the date in a name; 0 stands for any digit.
 const DATE_PATTERN: &str = "0000-00-00T000000Z";
 
@@ -113,6 +116,17 @@ fn list_directories(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf>
     }
     kept.sort_by(|a, b| a.file_name().cmp(&b.file_name()));
     kept
+}
+
+/// Like [`list_directories`], without those that must be kept.
+fn removable_directories(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf> {
+    let mut dirs = list_directories(disk, dir, reason);
+    let is_absent = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+    dirs.retain(|it| {
+        disk.open(&it.join(KEEP_FILE), OpenMode::Read)
+            .is_err_and(is_absent)
+    });
+    dirs
 }
 
 /// All directories that servers created for files of `dir`.
@@ -214,7 +228,7 @@ pub fn remove_before(disk: &dyn Disk, dir: &DataDir, date: &str) -> Vec<PathBuf>
                 // unknown.
                 created.is_some_and(|created| ("2024"..date).contains(&created))
             };
-            let old = list_directories(disk, &dir, reason)
+            let old = removable_directories(disk, &dir, reason)
                 .into_iter()
                 .filter(is_old);
             // Ignore failures: removing the others may free enough space.
@@ -452,6 +466,25 @@ impl ReplacedFiles {
         made
     }
 
+    /// Keeps the directories for good if one has a log or snapshot up to `upto`.
+    ///
+    /// # Errors
+    /// If a disk operation fails.
+    pub fn protect(&self, disk: &dyn Disk, upto: Option<Zxid>) -> Result<(), StoreError> {
+        let mut has_kept_file = false;
+        for dir in self.created_dirs().into_iter().filter(|_| upto.is_some()) {
+            let files = disk.list(dir).at("list", dir)?;
+            let mut zxids = files.iter().filter_map(|it| zxid_in_name(it.name.as_ref()));
+            has_kept_file |= zxids.any(|zxid| Some(zxid) <= upto);
+        }
+        for dir in self.created_dirs().into_iter().filter(|_| has_kept_file) {
+            let path = dir.join(KEEP_FILE);
+            disk.open(&path, OpenMode::Create).at("create", &path)?;
+            disk.sync_dir(dir).at("sync", dir)?;
+        }
+        Ok(())
+    }
+
     /// Removes the oldest directories of this kind if there are too many or they take too much
     /// space, and calls `on_removed` for each.
     ///
@@ -472,7 +505,7 @@ impl ReplacedFiles {
             else {
                 continue;
             };
-            let older = list_directories(disk, &target.dir, self.reason)
+            let older = removable_directories(disk, &target.dir, self.reason)
                 .into_iter()
                 .rev();
             let mut bytes = 0;

@@ -8,10 +8,14 @@
 //!   the newest after they have been read.
 //! - A truncation or a leader's snapshot makes the result meaningless:
 //!   [`crate::store::Store::is_current`] says whether there was one.
+//!
+//! A routine pass reads the files that a restart may need, and only a few of the older ones, so that its
+//! work doesn't grow with the files that nobody purges.
 
 mod uncached_disk;
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
@@ -22,7 +26,8 @@ use crate::error::{REPAIR, StoreError};
 use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use crate::log::reader::{FileEnd, FileReader};
 use crate::predecessors::{Continuity, Predecessors};
-use crate::snapshot_file::ends_early;
+use crate::retention::MIN_RETAINED;
+use crate::snapshot_file::{ends_early, looks_complete};
 pub use uncached_disk::UncachedDisk;
 
 /// What the files contained when a check began; from [`crate::store::Store::baseline`].
@@ -43,54 +48,109 @@ pub struct Baseline {
 /// A callback that reads and verifies a whole snapshot. This crate can't parse the content itself.
 pub type ReadSnapshot<'a> = dyn Fn(&dyn Disk, &SnapshotFile) -> Result<(), StoreError> + 'a;
 
-/// Reads all logs and snapshots, and returns the damage: an error for each damaged file, or one for
-/// the directory if something is missing.
+/// How many of the files that no restart needs a routine pass reads.
+pub const OLD_FILES_PER_PASS: usize = 32;
+
+/// Which of the old files a pass reads: those before the newest [`MIN_RETAINED`] snapshots and their logs.
+#[derive(Clone, Debug)]
+pub enum OldFiles {
+    /// The next [`OLD_FILES_PER_PASS`], going back from this one, or else from the newest.
+    Before(Option<(Zxid, PathBuf)>),
+    All,
+}
+
+impl Default for OldFiles {
+    fn default() -> Self {
+        Self::Before(None)
+    }
+}
+
+impl OldFiles {
+    /// Chooses among `files`, and moves on to those for the next pass.
+    fn select(&mut self, mut files: Vec<(Zxid, PathBuf)>) -> Vec<PathBuf> {
+        files.sort_by(|a, b| b.cmp(a));
+        if let Self::Before(Some(last)) = self {
+            files.retain(|it| it < last);
+        }
+        let has_more = matches!(self, Self::Before(_)) && files.len() > OLD_FILES_PER_PASS;
+        if has_more {
+            files.truncate(OLD_FILES_PER_PASS);
+        }
+        *self = Self::Before(files.last().filter(|_| has_more).cloned());
+        files.into_iter().map(|(_, path)| path).collect()
+    }
+}
+
+/// The problems that a pass has found.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// An error for each damaged file, or one for the directory if something is missing.
+    pub damage: Vec<StoreError>,
+    /// Old files that can't be read for another reason, such as a missing key or permission, or a record
+    /// above `jute.maxbuffer`.
+    pub skipped: Vec<StoreError>,
+}
+
+/// Reads the newest logs and snapshots and some `old` ones, and advances `old` for the next pass.
 ///
 /// # Errors
-/// If something other than damage prevents reading, such as a missing key or permission.
+/// If there is no damage, but something else prevents reading a file that a restart may need.
 pub fn check(
     disk: &Arc<dyn Disk>,
     dir: &DataDir,
     baseline: &Baseline,
+    old: &mut OldFiles,
     read_snapshot: &ReadSnapshot<'_>,
-) -> Result<Vec<StoreError>, StoreError> {
+) -> Result<Findings, StoreError> {
     let disk = disk.as_ref();
-    let mut damage = Vec::new();
-    let mut collect_damage = |result: Result<(), StoreError>| match result {
-        Err(error) if error.is_missing() => Ok(()),
-        Err(error) if error.is_damage() => {
-            damage.push(error);
-            Ok(())
-        }
-        other => other,
+    let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
+    snapshots.retain(|file| !file.temporary);
+    let mut logs = list_logs(disk, &dir.logs)?;
+    logs.retain(|log| log.zxid <= baseline.last);
+    let is_complete = |file: &&SnapshotFile| matches!(looks_complete(disk, file), Ok(true));
+    let oldest_needed = snapshots.iter().filter(is_complete).nth(MIN_RETAINED - 1);
+    let oldest_needed = oldest_needed.map(|file| file.zxid);
+    let first_needed = logs.partition_point(|log| Some(log.zxid) <= oldest_needed);
+    let (old_logs, logs) = logs.split_at(first_needed.saturating_sub(1));
+    let needed = snapshots.partition_point(|file| Some(file.zxid) >= oldest_needed);
+    let (snapshots, old_snapshots) = snapshots.split_at(needed);
+    let names = old_logs.iter().map(|it| (it.zxid, it.path.clone()));
+    let names = names.chain(old_snapshots.iter().map(|it| (it.zxid, it.path.clone())));
+    let chosen = BTreeSet::from_iter(old.select(names.collect()));
+
+    let (mut findings, mut failure) = (Findings::default(), None);
+    let mut record = |path: &Path, result: Result<(), StoreError>| match result {
+        Err(error) if error.is_damage() => findings.damage.push(error),
+        Err(error) if error.is_missing() => {}
+        Err(error) if chosen.contains(path) => findings.skipped.push(error),
+        result => failure = failure.take().or(result.err()),
     };
     let mut unfinished = Vec::new();
-    for file in list_snapshots(disk, &dir.snapshots)? {
-        if file.temporary {
-            continue;
-        }
-        let read = read_snapshot(disk, &file);
+    let old_snapshots = old_snapshots.iter().filter(|it| chosen.contains(&it.path));
+    for file in snapshots.iter().chain(old_snapshots) {
+        let read = read_snapshot(disk, file);
         let is_unverified = baseline.unverified_snapshots.contains(&file.path);
-        if read.is_err() && is_unverified && ends_early(disk, &file) {
-            unfinished.push(file.path);
+        if read.is_err() && is_unverified && ends_early(disk, file) {
+            unfinished.push(&file.path);
         } else {
-            collect_damage(read)?;
+            record(&file.path, read);
         }
     }
     let mut runs = Vec::new();
-    for log in list_logs(disk, &dir.logs)? {
-        if log.zxid <= baseline.last {
-            collect_damage(read_log(disk, &log, baseline, &mut runs))?;
-        }
+    let old_logs = old_logs.iter().filter(|it| chosen.contains(&it.path));
+    for log in old_logs.chain(logs) {
+        record(&log.path, read_log(disk, log, baseline, &mut runs));
     }
     // Only look for gaps if no file is damaged: a repair writes a new snapshot, which covers them
     // too.
-    if damage.is_empty() {
+    if findings.damage.is_empty() {
+        failure.map_or(Ok(()), Err)?;
         let mut snapshots = list_snapshots(disk, &dir.snapshots)?.into_iter();
-        let newest = snapshots.find(|file| !file.temporary && !unfinished.contains(&file.path));
-        damage.extend(check_chain(dir, baseline, newest.as_ref(), &runs).err());
+        let newest = snapshots.find(|it| !it.temporary && !unfinished.contains(&&it.path));
+        let chain = check_chain(dir, baseline, newest.as_ref(), &runs);
+        findings.damage.extend(chain.err());
     }
-    Ok(damage)
+    Ok(findings)
 }
 
 /// Consecutive records of one epoch in one log.

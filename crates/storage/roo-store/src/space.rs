@@ -4,12 +4,12 @@
 //! The thresholds are relative to the server's own files, and not to the size of the disk: where other
 //! programs use most of a large disk, removing our few files would gain nothing.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use roo_proto::ids::Zxid;
 
 use crate::data_dir::DataDir;
-use crate::disk::Disk;
+use crate::disk::{DirEntry, Disk};
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{Compression, TEMPORARY_PREFIX, list_logs, list_snapshots};
 
@@ -31,8 +31,6 @@ pub struct SnapshotPlan {
     pub compression: Compression,
     /// How many a purge keeps; 0 if the server doesn't purge.
     pub retain: usize,
-    /// Files up to this zxid are never removed, so they count like another program's.
-    pub exempt_upto: Option<Zxid>,
 }
 
 impl SnapshotPlan {
@@ -126,38 +124,81 @@ pub struct Volumes {
     pub logs: Volume,
 }
 
-impl Volumes {
-    /// Measures the free space and the files. A file system of unknown size counts as unlimited.
+/// The result of listing a server's directories. It stays valid until a file is added, renamed or removed.
+#[derive(Clone, Debug)]
+pub struct FileSizes {
+    /// The size of the logs that aren't exempt, except for the newest one.
+    closed_logs: u64,
+    /// The number and the size of the snapshots that aren't exempt.
+    snapshots: (usize, u64),
+    newest_snapshot: Option<u64>,
+    /// The files that may still grow, with the lengths that they had.
+    open_log: Option<(PathBuf, u64)>,
+    unfinished: Vec<(PathBuf, u64)>,
+}
+
+impl FileSizes {
+    /// Lists the files. Those up to `exempt_upto` are never removed, so they count like another program's.
     ///
     /// # Errors
     /// If a directory can't be listed.
-    pub fn measure(disk: &dyn Disk, dir: &DataDir, plan: SnapshotPlan) -> Result<Self, StoreError> {
+    pub fn list(
+        disk: &dyn Disk,
+        dir: &DataDir,
+        exempt_upto: Option<Zxid>,
+    ) -> Result<Self, StoreError> {
+        let logs = list_logs(disk, &dir.logs)?.into_iter();
+        let logs = logs.filter(|log| Some(log.zxid) > exempt_upto);
+        let mut logs = Vec::from_iter(logs.map(|log| (log.path, log.len)));
+        let open_log = logs.pop();
+        let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
+        let newest_snapshot = snapshots.iter().find(|it| !it.temporary).map(|it| it.len);
+        snapshots.retain(|file| Some(file.zxid) > exempt_upto);
+        let mut entries = disk.list(&dir.snapshots).at("list", &dir.snapshots)?;
+        entries.retain(|it| it.name.starts_with(TEMPORARY_PREFIX));
+        let with_path = |it: &DirEntry| (dir.snapshots.join(&it.name), it.len);
+        Ok(Self {
+            closed_logs: allocated_bytes(disk, &logs),
+            snapshots: (snapshots.len(), snapshots.iter().map(|it| it.len).sum()),
+            newest_snapshot,
+            open_log,
+            unfinished: entries.iter().map(with_path).collect(),
+        })
+    }
+}
+
+/// The space that files take now. Their lengths stand in if the disk can't tell.
+fn allocated_bytes(disk: &dyn Disk, files: &[(PathBuf, u64)]) -> u64 {
+    let bytes = |(path, len): &(PathBuf, u64)| disk.allocated_bytes(path).unwrap_or(*len);
+    files.iter().map(bytes).sum()
+}
+
+impl Volumes {
+    /// Measures the free space and the growing files. A file system of unknown size counts as unlimited.
+    #[must_use]
+    pub fn measure(disk: &dyn Disk, dir: &DataDir, files: &FileSizes, plan: SnapshotPlan) -> Self {
         let [(snapshot_device, snapshot_free), (log_device, log_free)] =
             [&dir.snapshots, &dir.logs].map(|dir| {
                 let space = disk.space(dir).ok().flatten();
                 space.map_or((None, u64::MAX), |it| (Some(it.device), it.free))
             });
-        let log_files = list_logs(disk, &dir.logs)?.into_iter();
-        let logs = log_files
-            .filter(|log| Some(log.zxid) > plan.exempt_upto)
-            .map(|log| disk.allocated_bytes(&log.path).unwrap_or(log.len))
-            .sum();
-        let mut snapshots = snapshot_volume(disk, &dir.snapshots, snapshot_free, plan)?;
+        let logs = files.closed_logs + allocated_bytes(disk, files.open_log.as_slice());
+        let mut snapshots = snapshot_volume(disk, files, snapshot_free, plan);
         if snapshot_device != log_device {
             let logs = Volume {
                 free: log_free,
                 logs,
                 ..Volume::default()
             };
-            return Ok(Self { snapshots, logs });
+            return Self { snapshots, logs };
         }
         // Directories on one file system can have separate quotas.
         snapshots.free -= snapshot_free.saturating_sub(log_free);
         snapshots.logs = logs;
-        Ok(Self {
+        Self {
             snapshots,
             logs: snapshots,
-        })
+        }
     }
 
     /// Whether `condition` holds for either file system.
@@ -166,30 +207,20 @@ impl Volumes {
     }
 }
 
-fn snapshot_volume(
-    disk: &dyn Disk,
-    dir: &Path,
-    free: u64,
-    plan: SnapshotPlan,
-) -> Result<Volume, StoreError> {
-    let mut files = list_snapshots(disk, dir)?;
-    let next_snapshot = match files.iter().find(|file| !file.temporary) {
+fn snapshot_volume(disk: &dyn Disk, files: &FileSizes, free: u64, plan: SnapshotPlan) -> Volume {
+    let next_snapshot = match files.newest_snapshot {
         // The newest file shows how well the data can be compressed. It may have grown since then.
-        Some(last) if plan.compression != Compression::Plain => {
-            plan.bytes.min(last.len + last.len / 4)
-        }
+        Some(len) if plan.compression != Compression::Plain => plan.bytes.min(len + len / 4),
         Some(_) | None => plan.bytes,
     };
-    files.retain(|file| Some(file.zxid) > plan.exempt_upto);
-    let entries = disk.list(dir).at("list", dir)?.into_iter();
-    let unfinished = entries.filter(|it| it.name.starts_with(TEMPORARY_PREFIX));
-    Ok(Volume {
-        free: free.saturating_add(next_snapshot.min(unfinished.map(|it| it.len).sum())),
+    let (count, snapshots) = files.snapshots;
+    Volume {
+        free: free.saturating_add(next_snapshot.min(allocated_bytes(disk, &files.unfinished))),
         logs: 0,
-        snapshots: files.iter().map(|file| file.len).sum(),
+        snapshots,
         next_snapshot,
-        missing_snapshots: plan.retain.saturating_sub(files.len()) as u64,
-    })
+        missing_snapshots: plan.retain.saturating_sub(count) as u64,
+    }
 }
 
 #[cfg(test)]
@@ -243,7 +274,7 @@ mod tests {
 
         #[test]
         fn the_advised_space_is_not_short(bytes in 1000_u64..1 << 36) {
-            let plan = SnapshotPlan { bytes, compression: Compression::Plain, retain: 3, exempt_upto: None };
+            let plan = SnapshotPlan { bytes, compression: Compression::Plain, retain: 3 };
             prop_assert!(!volume(plan.advised_snapshot_space() - 3 * bytes, 0, bytes).is_low());
         }
     }

@@ -6,7 +6,7 @@ use roo_state::cost::TreeSize;
 use roo_status::health::{Finding, error, note, warning};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OsDisk};
-use roo_store::space::{SnapshotPlan, Volumes};
+use roo_store::space::{FileSizes, SnapshotPlan, Volumes};
 use roo_units::size;
 
 use super::server_stats::ServerStats;
@@ -83,12 +83,12 @@ fn disk_findings(
         bytes: tree.snapshot_bytes(),
         compression: config.snapshot_compression,
         retain: 0,
-        exempt_upto: None,
     };
     // Without permission to read the directories, the operator has to compare the sizes.
-    let Ok(Volumes { snapshots, logs }) = Volumes::measure(disk, &dir, plan) else {
+    let Ok(files) = FileSizes::list(disk, &dir, None) else {
         return Vec::new();
     };
+    let Volumes { snapshots, logs } = Volumes::measure(disk, &dir, &files, plan);
     let needs = if snapshots == logs {
         vec![(
             &config.data_dir,

@@ -24,7 +24,7 @@ use roo_zab::Event;
 use roo_zab::message::LinkId;
 
 use super::{EnsembleChange, FatalError, Host, ReceiveError, StorageWorker};
-use crate::cleanup::{log_lost_writes, log_replaced_files, make_room};
+use crate::cleanup::{clean_up_after, kept_upto, log_lost_writes, make_room};
 
 impl StorageWorker {
     /// Removes the records after `after` from the log, and keeps them aside.
@@ -34,9 +34,10 @@ impl StorageWorker {
         host.update_durable_log(|log| log.on_truncated(after));
         self.store.truncate(after, &mut replaced)?;
         self.cluster_id.lower_purge_exemption(Some(after));
-        log_replaced_files(
+        clean_up_after(
             &replaced,
             self.disk.as_ref(),
+            None,
             "changes that the leader doesn't have were truncated. Usually they were never \
              acknowledged; `roo log dump` shows them in",
         );
@@ -143,7 +144,9 @@ impl StorageWorker {
         let (disk, dir, cluster_id) = (self.disk.as_ref(), &self.dir, &self.cluster_id);
         let (lineage, ancestry) = std::mem::take(&mut self.expected_snapshot);
         let lost_after = ancestry.diverged_after();
-        let mut replaced = if ancestry == Ancestry::Contained && self.is_only_lagging(zxid) {
+        let kept_upto = kept_upto(&cluster_id.meta().get(), self.config.purge);
+        let is_redundant = ancestry == Ancestry::Contained && self.is_only_lagging(zxid);
+        let mut replaced = if is_redundant && kept_upto.is_none() {
             ReplacedFiles::deleting()
         } else {
             let reason = lost_after.map_or(Reason::Replaced, |_| Reason::Lost);
@@ -168,9 +171,10 @@ impl StorageWorker {
             .store
             .install(zxid, &mut replaced, || file.finish(trailer))?;
         cluster_id.lower_purge_exemption(None);
-        log_replaced_files(
+        clean_up_after(
             &replaced,
             disk,
+            kept_upto,
             "the leader's data has replaced this server's. \
              If anything is missing, `roo restore` brings it back from the old files in",
         );

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use roo_base::java_text::file_timestamp;
 use roo_history::snapshot::{LoadedSnapshot, read_state, write_snapshot};
-use roo_node::cleanup::log_replaced_files;
+use roo_node::cleanup::{clean_up_after, kept_upto};
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
 use roo_store::history_replacement::keep_only;
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::SnapshotReader;
-use roo_store::space::{SnapshotPlan, Volumes};
+use roo_store::space::{FileSizes, SnapshotPlan, Volumes};
 use thiserror::Error;
 
 use super::Admin;
@@ -78,9 +78,9 @@ impl Admin {
             bytes: state.snapshot_bytes(),
             compression,
             retain: 0,
-            exempt_upto: None,
         };
-        let volume = Volumes::measure(disk, &self.dir, plan)?.snapshots;
+        let files = FileSizes::list(disk, &self.dir, None)?;
+        let volume = Volumes::measure(disk, &self.dir, &files, plan).snapshots;
         if !volume.fits_snapshot() {
             return Err(RestoreError::NoSpace(volume.next_snapshot >> 20));
         }
@@ -98,10 +98,15 @@ impl Admin {
         // The storage thread keeps writing to its open log file, even after the file has been
         // moved.
         keep_only(disk, &self.dir, restored, &mut replaced)?;
+        let kept_upto = kept_upto(
+            &cluster_id.meta().get(),
+            crate::storage::node_config(&self.config).purge,
+        );
         cluster_id.lower_purge_exemption(None);
-        log_replaced_files(
+        clean_up_after(
             &replaced,
             disk,
+            kept_upto,
             "the restored data replaces the old files, which are in",
         );
         Ok(())

@@ -11,8 +11,9 @@ use roo_base::limits;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
 use roo_state::access::user_name;
-use roo_store::disk::{Disk, OpenMode};
+use roo_store::disk::Disk;
 use roo_store::small_file;
+use roo_telemetry::line_file::{LineFile, MAX_APPENDED_BYTES};
 
 use crate::shared::io_handle::NO_SESSION;
 
@@ -20,7 +21,9 @@ use crate::shared::io_handle::NO_SESSION;
 const DISCONNECTED_ID_BYTES: usize = 1024;
 
 /// The size of the longest list that can be saved. JSON may take six bytes for one of a name.
-const MAX_FILE_BYTES: usize = limits::RECENT_DISCONNECTS * (6 * DISCONNECTED_ID_BYTES + 128);
+const MAX_LIST_BYTES: usize = limits::RECENT_DISCONNECTS * (6 * DISCONNECTED_ID_BYTES + 128);
+/// The file has such a list on each line.
+const MAX_FILE_BYTES: usize = 2 * MAX_LIST_BYTES + MAX_APPENDED_BYTES;
 
 /// A connection that has ended.
 #[derive(Clone, Debug)]
@@ -42,15 +45,17 @@ pub struct RecentDisconnects(Mutex<Entries>);
 struct Entries {
     /// The disconnected clients, oldest first.
     clients: VecDeque<DisconnectedClient>,
-    has_changed: bool,
+    /// How many were added since the last save.
+    unsaved: usize,
 }
 
 impl RecentDisconnects {
     /// Loads the saved clients. A missing or unreadable file is ignored.
     pub fn load(&self, disk: &dyn Disk, path: &Path) {
         let text = small_file::read(disk, path, MAX_FILE_BYTES).ok().flatten();
-        let saved = text.and_then(|text| serde_json::from_slice::<Vec<SavedClient>>(&text).ok());
-        for (session, address, ids) in saved.unwrap_or_default() {
+        let lines = text.iter().flat_map(|it| it.split(|byte| *byte == b'\n'));
+        let lists = lines.filter_map(|line| serde_json::from_slice::<Vec<SavedClient>>(line).ok());
+        for (session, address, ids) in lists.flatten() {
             let ids = ids.iter().map(|(scheme, name)| Id::new(scheme, name));
             self.add(DisconnectedClient {
                 last_contact: None,
@@ -59,30 +64,28 @@ impl RecentDisconnects {
                 ids: ids.collect(),
             });
         }
-        self.0.lock().has_changed = false;
+        self.0.lock().unsaved = 0;
     }
 
-    /// Writes the file, unless nothing has changed.
-    pub fn save(&self, disk: &dyn Disk, path: &Path) {
+    /// Adds the new clients to the file, if there are any.
+    pub fn save(&self, disk: &dyn Disk, file: &mut LineFile) {
         let saved: Vec<SavedClient> = {
             let mut entries = self.0.lock();
-            if !std::mem::take(&mut entries.has_changed) {
-                return;
-            }
-            let clients = entries.clients.iter().map(|client| {
+            let old = match std::mem::take(&mut entries.unsaved) {
+                0 => return,
+                _ if file.needs_all() => 0,
+                unsaved => entries.clients.len().saturating_sub(unsaved),
+            };
+            let clients = entries.clients.range(old..).map(|client| {
                 let ids = client.ids.iter().filter(|id| id.scheme != "ip");
                 let ids = ids.map(|id| (id.scheme.clone(), user_name(id)));
                 (client.session.0, client.address, ids.collect())
             });
             clients.collect()
         };
-        let text = serde_json::to_vec(&saved).unwrap_or_default();
-        // The file isn't synced, so that a slow disk doesn't delay the caller. It survives a
-        // restart of the process, but may be lost in a power failure.
-        let temporary = path.with_extension("tmp");
-        let written = disk.open(&temporary, OpenMode::Create);
-        let written = written.and_then(|mut file| file.write_at(0, &text));
-        if let Err(error) = written.and_then(|()| disk.rename(&temporary, path)) {
+        let mut line = serde_json::to_vec(&saved).unwrap_or_default();
+        line.push(b'\n');
+        if let Err(error) = file.write(disk, &line) {
             tracing::debug!(%error, "cannot save the list of recent disconnects");
         }
     }
@@ -98,7 +101,7 @@ impl RecentDisconnects {
             entries.clients.pop_front();
         }
         entries.clients.push_back(client);
-        entries.has_changed = true;
+        entries.unsaved += 1;
     }
 
     /// The last connection of each of these sessions, if it's remembered.
@@ -154,7 +157,7 @@ mod tests {
             address: SocketAddr::from(([10, 0, 0, 7], 1)),
             ids: Arc::from([Id::new("ip", "10.0.0.7"), Id::new("digest", "ann:hash=")]),
         });
-        departed.save(&disk, &path);
+        departed.save(&disk, &mut LineFile::new(path.clone()));
         let restarted = RecentDisconnects::default();
         restarted.load(&disk, &path);
         let found = restarted.find(&[SessionId(7)]);
@@ -221,10 +224,31 @@ mod tests {
                 ids: Arc::clone(&ids),
             });
         }
-        departed.save(&disk, &path);
+        departed.save(&disk, &mut LineFile::new(path.clone()));
         let restarted = RecentDisconnects::default();
         restarted.load(&disk, &path);
         assert_eq!(restarted.find(&sessions).len(), limits::RECENT_DISCONNECTS);
         assert!(restarted.find(&sessions[..1]).is_empty());
+    }
+
+    #[test]
+    fn only_new_clients_are_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, disk) = (dir.path().join("clients"), roo_store::disk::OsDisk);
+        let (departed, mut file) = (RecentDisconnects::default(), LineFile::new(path.clone()));
+        let lengths = [1, 2, 3].map(|session| {
+            departed.add(DisconnectedClient {
+                last_contact: None,
+                session: SessionId(session),
+                address: SocketAddr::from(([10, 0, 0, 7], 1)),
+                ids: Arc::from([]),
+            });
+            departed.save(&disk, &mut file);
+            std::fs::read_to_string(&path).unwrap().lines().count()
+        });
+        assert_eq!(lengths, [1, 2, 3]);
+        let restarted = RecentDisconnects::default();
+        restarted.load(&disk, &path);
+        assert_eq!(restarted.0.lock().clients.len(), 3);
     }
 }

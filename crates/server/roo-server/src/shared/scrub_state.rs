@@ -32,7 +32,7 @@ impl Signals {
 }
 
 impl ScrubState {
-    /// Starts a pass at once, or after the current one.
+    /// Starts a pass over all files at once, or after the current one.
     pub(crate) fn request(&self) {
         self.signals.lock().is_requested = true;
         self.changed.notify_all();
@@ -44,14 +44,14 @@ impl ScrubState {
         self.changed.notify_all();
     }
 
-    /// Waits until a pass is due or requested. Breaks if the server stops.
-    pub(crate) fn await_pass(&self, due_in: Duration) -> ControlFlow<()> {
+    /// Waits until a pass is due or requested, and returns whether it's requested. Breaks if the server stops.
+    pub(crate) fn await_pass(&self, due_in: Duration) -> ControlFlow<(), bool> {
         let mut signals = self.signals.lock();
         let should_wait = |it: &mut Signals| !it.is_requested && !it.is_stopping;
         self.changed
             .wait_while_for(&mut signals, should_wait, due_in);
-        signals.is_requested = false;
-        signals.break_if_stopping()
+        signals.break_if_stopping()?;
+        ControlFlow::Continue(std::mem::take(&mut signals.is_requested))
     }
 
     /// Sleeps for `time`. Breaks, possibly early, if the server is stopping.

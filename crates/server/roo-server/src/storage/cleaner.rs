@@ -13,16 +13,18 @@ use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_history::snapshot::verify_snapshot;
 use roo_node::cleanup::{log_limits, log_rate_limit, make_room, purge_replaced, purge_retained};
+use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
 use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
 use roo_store::retention::Exemptions;
 use roo_store::scrub::UncachedDisk;
-use roo_store::space::{SnapshotPlan, Volume, Volumes};
+use roo_store::space::{FileSizes, SnapshotPlan, Volume, Volumes};
 use roo_units::size;
 
 use super::FREE_BYTES_TO_START;
+use super::dir_cache::DirCache;
 use super::purge::{Purge, log_failure, report_unsaved};
 use crate::shared::inbox::Input;
 use crate::shared::storage_context::StorageContext;
@@ -41,6 +43,9 @@ const VERIFICATION_LIFETIME: Duration = Duration::from_secs(10);
 /// How often the warning about a shortage is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
+/// The sizes of the files, by the zxid up to which they are exempt from purging.
+type FileCache = DirCache<Option<Zxid>, FileSizes>;
+
 pub(crate) struct Cleaner {
     shared: Arc<StorageContext>,
     /// How to remove old files; `None` keeps them.
@@ -52,6 +57,7 @@ pub(crate) struct Cleaner {
     next_warning: Instant,
     /// The snapshots that were read back recently: when, and whether they were intact.
     verified: Vec<(SnapshotFile, Instant, bool)>,
+    files: FileCache,
 }
 
 impl Cleaner {
@@ -65,6 +71,7 @@ impl Cleaner {
             next_check: now,
             next_warning: now,
             verified: Vec::new(),
+            files: DirCache::new(),
         }
     }
 
@@ -100,7 +107,8 @@ impl Cleaner {
     pub(super) fn check_space(&mut self) -> Option<Volumes> {
         self.next_check = Instant::now() + MAX_CHECK_INTERVAL;
         // Whatever needs the directory next reports that it's unreadable.
-        let mut volumes = measure(&self.shared, self.purge, self.is_disk_full).ok()?;
+        let mut volumes =
+            measure(&self.shared, &mut self.files, self.purge, self.is_disk_full).ok()?;
         let mut removed = 0;
         if volumes.any(Volume::is_low) {
             (volumes, removed) = self.free_space().inspect_err(log_failure).ok()?;
@@ -125,7 +133,7 @@ impl Cleaner {
         let (shared, purge, is_disk_full) =
             (&*Arc::clone(&self.shared), self.purge, self.is_disk_full);
         let (disk, dir) = (shared.disk.as_ref(), &shared.dir);
-        let measure = || measure(shared, purge, is_disk_full);
+        let measure = || measure(shared, &mut DirCache::new(), purge, is_disk_full);
         let exemptions = |purge| exemptions(shared, purge);
         let mut removed = purge.map_or(Ok(0), |it| it.run_except(shared, exemptions(it)))?;
         let volumes = measure()?;
@@ -240,6 +248,7 @@ fn exemptions(shared: &StorageContext, purge: Purge) -> Exemptions {
 
 fn measure(
     shared: &StorageContext,
+    files: &mut FileCache,
     purge: Option<Purge>,
     is_disk_full: bool,
 ) -> Result<Volumes, StoreError> {
@@ -248,9 +257,12 @@ fn measure(
         bytes,
         compression: shared.config.lock().snapshot_compression,
         retain: purge.map_or(0, |it| it.policy.retain),
-        exempt_upto: purge.and_then(|it| exemptions(shared, it).upto),
     };
-    let mut volumes = Volumes::measure(shared.disk.as_ref(), &shared.dir, plan)?;
+    let (disk, dir) = (shared.disk.as_ref(), &shared.dir);
+    let exempt_upto = purge.and_then(|it| exemptions(shared, it).upto);
+    let list = || FileSizes::list(disk, dir, exempt_upto);
+    let files = files.get((disk, dir), (exempt_upto, Instant::now()), list)?;
+    let mut volumes = Volumes::measure(disk, dir, &files, plan);
     // The reported free space ignores disk quotas, so test with a write.
     if is_disk_full && !can_write(shared, FREE_BYTES_TO_START) {
         volumes.logs.free = 0;

@@ -8,17 +8,18 @@ use std::time::{Duration, Instant};
 use roo_base::limits;
 use roo_config::scrub::ScrubSettings;
 use roo_history::snapshot::verify_snapshot;
-use roo_node::cleanup::log_replaced_files;
+use roo_node::cleanup::{clean_up_after, kept_upto};
 use roo_node::scrub::{Repair, ScrubAbort, Scrubber};
 use roo_replica::Role;
 use roo_store::disk::Disk;
 use roo_store::file_name::SnapshotFile;
-use roo_store::scrub::UncachedDisk;
+use roo_store::scrub::{OldFiles, UncachedDisk};
 use roo_telemetry::counters::Counters;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::shared::storage_context::StorageContext;
+use crate::storage::purge::Purge;
 use crate::storage::snapshot_thread::SnapshotInput;
 use crate::storage::storage_thread::Storage;
 
@@ -50,7 +51,10 @@ impl ScrubThread {
         };
         let mut wait = interval_capped_at(FIRST_SCRUB_AFTER);
         let mut scrubber = Scrubber::default();
-        while self.shared.scrub.await_pass(wait).is_continue() {
+        while let Some(is_requested) = self.shared.scrub.await_pass(wait).continue_value() {
+            if is_requested {
+                scrubber.old_files = OldFiles::All;
+            }
             wait = match self.pass(&mut scrubber) {
                 Ok(()) => {
                     *self.shared.scrub.last_pass.lock() = Some(self.shared.clock.wall());
@@ -84,7 +88,14 @@ impl ScrubThread {
         let replaced = storage.with_store(|store| {
             repair.finish(scrubber, store, disk, &shared.dir, shared.clock.wall())
         })?;
-        log_replaced_files(&replaced, disk, "the damaged files were moved to");
+        let purge = Purge::of(&shared.config.lock()).map(|it| it.policy);
+        let kept_upto = kept_upto(&shared.ensemble.cluster_id.meta().get(), purge);
+        clean_up_after(
+            &replaced,
+            disk,
+            kept_upto,
+            "the damaged files were moved to",
+        );
         let path = snapshot.path.display();
         tracing::info!(%path, "the damage is repaired: a new snapshot has all data");
         Ok(())

@@ -87,7 +87,29 @@ impl LogSource {
         upto: Zxid,
         max_bytes: usize,
     ) -> Result<Option<Changes>, StoreError> {
-        let (mut reader, mut is_start_verified) = self.open(after)?;
+        // Usually the last file has them all. Listing the directory takes longer with each old file.
+        if let Some(position) = self.position.take().filter(|it| it.last() == after) {
+            let disk = Arc::clone(&self.disk);
+            let changes =
+                LogReader::resume_within_file(disk, &self.logs, &position, self.max_record)
+                    .and_then(|reader| self.collect((reader, true), after, upto, max_bytes));
+            if self.position.is_some() {
+                return changes;
+            }
+            self.position = Some(position);
+        }
+        let opened = self.open(after)?;
+        self.collect(opened, after, upto, max_bytes)
+    }
+
+    /// Like [`Self::read`], with the result of [`Self::open`]. Sets `position` only if it has reached a limit.
+    fn collect(
+        &mut self,
+        (mut reader, mut is_start_verified): (LogReader, bool),
+        after: Zxid,
+        upto: Zxid,
+        max_bytes: usize,
+    ) -> Result<Option<Changes>, StoreError> {
         let mut changes = Changes::new();
         while reader.last_zxid() < upto && changes.bytes() < max_bytes {
             let record = match reader.next_record() {

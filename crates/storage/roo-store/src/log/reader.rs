@@ -525,13 +525,23 @@ impl LogReader {
         base: Zxid,
         max_payload: usize,
     ) -> Result<Self, StoreError> {
-        let mut files: VecDeque<LogFile> = list_logs(disk.as_ref(), dir)?.into();
+        let files = list_logs(disk.as_ref(), dir)?.into();
+        Ok(Self::over(disk, dir, files, base, max_payload))
+    }
+
+    fn over(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        mut files: VecDeque<LogFile>,
+        base: Zxid,
+        max_payload: usize,
+    ) -> Self {
         // The first record may be in the last file whose name isn't above `base`.
         let first = files
             .partition_point(|file| file.zxid <= base)
             .saturating_sub(1);
         files.drain(..first);
-        Ok(Self {
+        Self {
             disk,
             dir: dir.to_path_buf(),
             files,
@@ -546,7 +556,7 @@ impl LogReader {
             repeated: None,
             repetitions: 0,
             durable_mark: None,
-        })
+        }
     }
 
     /// Reads the records of `first` and all later logs, without opening an earlier one.
@@ -587,6 +597,24 @@ impl LogReader {
             reader.current = Some(current);
         }
         Ok(reader)
+    }
+
+    /// Like [`Self::resume`], but ends with the position's file, and so needn't list the directory.
+    ///
+    /// # Errors
+    /// If that file is gone, or can't be read.
+    pub fn resume_within_file(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        position: &Position,
+        max_payload: usize,
+    ) -> Result<Self, StoreError> {
+        let mut current = FileReader::open(disk.as_ref(), &position.log, max_payload)?;
+        current.skip_to(position.offset);
+        Ok(Self {
+            current: Some(current),
+            ..Self::over(disk, dir, VecDeque::new(), position.last, max_payload)
+        })
     }
 
     /// The position after the last record read; `None` if that was the last one of its file.

@@ -27,9 +27,20 @@ fn read_snapshot(disk: &dyn Disk, file: &SnapshotFile) -> Result<(), StoreError>
     server::read_snapshot(disk, file).map(|_| ())
 }
 
+fn damage(disk: &Arc<dyn Disk>, dir: &DataDir, baseline: &Baseline) -> Vec<StoreError> {
+    let findings = check(
+        disk,
+        dir,
+        baseline,
+        &mut OldFiles::default(),
+        &read_snapshot,
+    );
+    findings.unwrap().damage
+}
+
 fn damage_of(server: &Server) -> Vec<StoreError> {
     let baseline = server.store.baseline().unwrap();
-    check(&server.disk, &server.dir, &baseline, &read_snapshot).unwrap()
+    damage(&server.disk, &server.dir, &baseline)
 }
 
 /// One pass, with the steps of the server's thread. Returns what it has found.
@@ -106,7 +117,7 @@ fn an_unreadable_file_is_damaged() {
     let baseline = server.store.baseline().unwrap();
     for file in ["log.100000001", "log.200000006", "snapshot.0"].map(path) {
         let failing = Fault::Unreadable.apply(&disk, &disk, &file).unwrap();
-        let damage = check(&failing, &server.dir, &baseline, &read_snapshot).unwrap();
+        let damage = damage(&failing, &server.dir, &baseline);
         assert_eq!(
             damage.iter().map(StoreError::path).collect::<Vec<_>>(),
             [file]
@@ -241,7 +252,7 @@ fn interrupt_at_every_step(change: fn(&mut Server)) -> usize {
             }
             Ok(())
         });
-        let damage = check(&interrupted, &dir, &baseline, &read_snapshot).unwrap();
+        let damage = damage(&interrupted, &dir, &baseline);
         if shared.1.load(Ordering::SeqCst) <= step {
             break;
         }
@@ -296,4 +307,72 @@ fn a_recovering_server_isnt_checked() {
             .baseline()
             .is_none()
     );
+}
+
+/// A server that has written 100 logs and snapshots after its usual history.
+fn unpurged() -> (SimDisk, Server) {
+    let (disk, mut server) = running(MEMBER);
+    for counter in 11..111 {
+        let zxid = Zxid::new(2, counter);
+        server.store.roll().unwrap();
+        server.write(&[zxid]).unwrap();
+        server.snapshot(zxid).unwrap();
+    }
+    (disk, server)
+}
+
+#[test]
+fn routine_passes_take_turns_with_the_old_files_and_a_requested_one_reads_all() {
+    let (disk, server) = unpurged();
+    let (baseline, all) = (server.store.baseline().unwrap(), server.disk.clone());
+    let count = list_snapshots(&disk, &server.dir.snapshots).unwrap().len();
+    let pass = |old: &mut OldFiles| {
+        let read = Mutex::new(BTreeSet::new());
+        let note = |_: &dyn Disk, file: &SnapshotFile| {
+            read.lock().unwrap().insert(file.zxid);
+            Ok(())
+        };
+        let findings = check(&all, &server.dir, &baseline, old, &note).unwrap();
+        assert!(findings.damage.is_empty(), "{findings:?}");
+        read.into_inner().unwrap()
+    };
+    let (mut old, mut seen) = (OldFiles::default(), BTreeSet::new());
+    for _ in 0..2 * count / OLD_FILES_PER_PASS + 1 {
+        let read = pass(&mut old);
+        assert!(read.len() <= MIN_RETAINED + OLD_FILES_PER_PASS);
+        assert!(read.contains(&Zxid::new(2, 110)));
+        seen.extend(read);
+    }
+    assert_eq!((seen.len(), pass(&mut OldFiles::All).len()), (count, count));
+}
+
+#[test]
+fn a_file_that_cannot_be_read_hides_no_damage_in_another() {
+    let (disk, server) = unpurged();
+    let baseline = server.store.baseline().unwrap();
+    let without = |counter| {
+        let read = |disk: &dyn Disk, file: &SnapshotFile| match file.zxid.counter() == counter {
+            true => Err(StoreError::layout(&file.path, "it's too large", "")),
+            false => read_snapshot(disk, file),
+        };
+        check(
+            &server.disk,
+            &server.dir,
+            &baseline,
+            &mut OldFiles::All,
+            &read,
+        )
+    };
+    let (old, needed) = (50, 109);
+    assert_eq!(without(old).unwrap().skipped.len(), 1);
+    without(needed).unwrap_err();
+    let damaged = path("snapshot.20000006e");
+    Fault::FlippedBit.apply(&disk, &disk, &damaged).unwrap();
+    for counter in [old, needed] {
+        let damage = without(counter).unwrap().damage;
+        assert_eq!(
+            Vec::from_iter(damage.iter().map(StoreError::path)),
+            [&damaged]
+        );
+    }
 }

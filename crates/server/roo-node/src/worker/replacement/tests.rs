@@ -85,6 +85,10 @@ fn load(disk: &SimDisk, on_damage: OnDamage) -> Result<LoadedNode, StoreError> {
         creates_database: true,
         trusts_logs_alone: false,
         log: LogOptions::default(),
+        purge: Some(crate::cleanup::PurgePolicy {
+            retain: 3,
+            is_configured: true,
+        }),
         max_record_bytes: 1000,
         max_unapplied_bytes: 0,
         max_batch_records: 1,
@@ -231,5 +235,48 @@ fn data_that_may_be_another_clusters_is_kept_from_a_leader_with_another_id() {
     ] {
         let last = Zxid::new(epoch, 5);
         assert_eq!(follow_migrated_leader(last, cause, Ancestry::Unknown), None);
+    }
+}
+
+#[test]
+fn files_that_the_server_must_keep_survive_any_number_of_snapshots_from_its_leader() {
+    let purge = |is_configured| {
+        Some(crate::cleanup::PurgePolicy {
+            retain: 3,
+            is_configured,
+        })
+    };
+    for (purge, is_inherited, is_kept) in [
+        (None, false, true),
+        (purge(false), true, true),
+        (purge(false), false, false),
+        (purge(true), true, false),
+    ] {
+        let disk = SimDisk::new();
+        let (node, mut worker) = start(&disk);
+        worker.config.purge = purge;
+        let dir = worker.dir.without_locks();
+        let mut install = |counter, ancestry| {
+            let zxid = Zxid::new(1, counter);
+            worker.expected_snapshot.1 = ancestry;
+            worker
+                .install(LinkId(2), zxid, snapshot(&[]), &mut Stateless)
+                .unwrap();
+            // Without a log, the files would count as empty.
+            disk.replace(&dir.logs.join(format!("log.{:x}", zxid.0)), Some(b""));
+        };
+        install(1, Ancestry::Contained);
+        let inherited = is_inherited.then_some(Zxid::new(1, 1));
+        node.cluster_id
+            .meta()
+            .change(|it| it.newest_inherited_file = inherited);
+        install(2, Ancestry::Contained);
+        (3..9).for_each(|counter| install(counter, Ancestry::Unknown));
+        make_room(&disk, &dir, WallTime(i64::from(u32::MAX) * 1000));
+        let has_first = disk
+            .files()
+            .into_iter()
+            .any(|(it, _)| it.ends_with("snapshot.100000001"));
+        assert_eq!(has_first, is_kept, "{purge:?}, {is_inherited}");
     }
 }
