@@ -1,5 +1,8 @@
+use std::sync::Arc;
+
 use proptest::prelude::*;
 
+use super::directory::MAX_REPETITIONS;
 use super::*;
 use crate::file_name::log_name;
 use crate::log::record::TXN_HEADER_LEN;
