@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use roo_credentials::hash;
 use roo_credentials::join::{JoinRequest, Token, Tokens};
 use roo_credentials::registry::{Client, Host, Registry};
 use roo_tls::pki::{HostKey, key_id};
@@ -53,8 +54,10 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
             fingerprint: name.into(),
             ..describe(&cas[0]).expect("a certificate")
         };
-        let added = registry.add_client(&certificate, 1, name != "app", &keys[signer]);
-        added.expect("a signature");
+        let client = Client::new(&certificate, (1, name != "app"), &keys[signer], NOW);
+        registry
+            .clients
+            .insert(name.into(), client.expect("a signature"));
     };
     let mut earlier = Registry::default();
     for (at, signer) in [(0, 0), (1, 0), (2, 1)] {
@@ -108,8 +111,10 @@ pub(crate) fn joined(mut bytes: &[u8]) -> usize {
         assert_eq!(text.parse::<Token>().map(|it| it.to_string()), Ok(text));
     }
     let (mut registry, mut tokens) = (WORLD.own.clone(), Tokens::default());
-    tokens.add(&registry, SECRET, USES, NOW + 1);
-    tokens.add(&registry, SECRET, USES, NOW);
+    for expires_at in [NOW + 1, NOW] {
+        let added = tokens.add(&registry, &hash(SECRET), USES, expires_at, &WORLD.keys[0]);
+        added.expect("a token");
+    }
     let mut joined = BTreeMap::new();
     for _ in 0..MAX_PARTS {
         let (body, key) = (take_chunk(&mut bytes), take_chunk(&mut bytes));
@@ -181,7 +186,6 @@ pub(crate) fn merged(mut bytes: &[u8]) -> Registry {
         let mut json = serde_json::to_value(base).expect("JSON");
         apply(&mut json, patch);
         if let Ok(other) = serde_json::from_value::<Registry>(json) {
-            // Commands read the copy in the tree as it is.
             query(&other);
             let before = own.clone();
             own.merge(&other);

@@ -48,7 +48,7 @@ fn seeds_with_signatures_get_past_them() {
         assert_eq!(is_accepted, name.starts_with("valid_"), "{name}");
     }
     let seed = fs::read(fuzz().join("corpus/registry/later")).unwrap();
-    assert!(credentials::merged(&seed).clients.contains_key("new"));
+    assert!(credentials::merged(&seed).trusts_server(4));
     let seed = fs::read(fuzz().join("corpus/join_request/three_hosts")).unwrap();
     assert_eq!(credentials::joined(&seed), 2);
 }

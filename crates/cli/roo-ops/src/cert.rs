@@ -358,10 +358,10 @@ fn check(dir: &Path, arguments: &CheckArguments, out: &mut Output) -> Result<()>
         && arguments.host.is_none()
         && let Some(host) = signing_host(dir)
     {
-        let refusal = host
-            .read_registry()?
-            .check_client(&verdict.certificate)
-            .err();
+        let registry = signer::with_record(&host, &verdict.certificate);
+        let registry = registry
+            .context("cannot ask the ensemble for its record; add --ca to check only the file")?;
+        let refusal = registry.check_client(&verdict.certificate, None).err();
         verdict.refusal = verdict.refusal.or(refusal.map(|it| it.to_string()));
     }
     for warning in &verdict.warnings {

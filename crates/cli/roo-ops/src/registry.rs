@@ -4,10 +4,12 @@
 
 use std::time::{Duration, Instant};
 
-use roo_client::{Client, ErrorKind, Version};
-use roo_credentials::registry::{REGISTRY_PATH, Registry};
+use roo_client::{Client, ErrorKind};
+use roo_credentials::change::{CHANGE_COMMAND, Change, Changed};
+use roo_credentials::registry::Registry;
 use roo_credentials::trust_store::{REPORT_COMMAND, Report};
 use roo_shell::failure::{Failure, Result};
+use serde::de::DeserializeOwned;
 
 use crate::administration::link::ServerLink;
 use crate::servers::NamedServer;
@@ -26,54 +28,50 @@ pub(crate) fn explain(error: roo_client::Error) -> Failure {
     error.into()
 }
 
-/// The registry, with every change that was complete before the call.
-pub(crate) async fn read(client: &Client) -> Result<Registry> {
-    client.sync(REGISTRY_PATH).await?;
-    let answer = client.admin(REPORT_COMMAND, &[]).await.map_err(explain)?;
-    let server = NamedServer::from_address("the server".into());
+/// Runs an admin command that sees every change that was complete before the call.
+pub(crate) async fn ask<T: DeserializeOwned>(
+    client: &Client,
+    command: &str,
+    arguments: &[(&str, &str)],
+) -> Result<T> {
+    client.sync("/").await?;
+    let answer = client.admin(command, arguments).await.map_err(explain)?;
     let link = ServerLink {
-        server,
+        server: NamedServer::from_address("the server".into()),
         client: client.clone(),
     };
-    Ok(link.parse_answer::<Report>(&answer.json)?.registry)
+    link.parse_answer(&answer.json)
 }
 
-/// Changes the registry, and returns the result once a quorum has it. `change` may be called several times.
-pub(crate) async fn update(
-    client: &Client,
-    mut change: impl FnMut(&mut Registry) -> Result<()>,
-) -> Result<Registry> {
-    let written = poll(async || {
-        // At its first start, and after a restore, a server may still have to write the node.
-        let node = match client.get(REGISTRY_PATH).await {
-            Err(error) if *error.kind() == ErrorKind::NoNode => None,
-            node => Some(node.map_err(explain)?),
-        };
-        let mut registry = read(client).await?;
-        let is_ours = |data: &[u8]| {
-            serde_json::from_slice::<Registry>(data).is_ok_and(|it| it.id == registry.id)
-        };
-        let Some(node) = node.filter(|it| is_ours(&it.data)) else {
-            return Ok(None);
-        };
-        change(&mut registry)?;
-        match client
-            .set(
-                REGISTRY_PATH,
-                registry.to_json(),
-                Version::Exactly(node.stat.version),
-            )
-            .await
-        {
-            Err(error) if *error.kind() == ErrorKind::BadVersion => Ok(None),
-            written => written.map(|_| Some(registry)).map_err(explain),
-        }
-    });
-    written.await?.ok_or_else(|| {
-        Failure::failed(format!(
-            "cannot write {REGISTRY_PATH}; see the server's log"
-        ))
-    })
+/// The registry, without the valid certificates of clients.
+pub(crate) async fn read(client: &Client) -> Result<Registry> {
+    Ok(ask::<Report>(client, REPORT_COMMAND, &[]).await?.registry)
+}
+
+/// Like [`read`], with the record of the certificate with this fingerprint, if there is one.
+pub(crate) async fn read_with(client: &Client, fingerprint: &str) -> Result<Registry> {
+    Ok(
+        ask::<Report>(client, REPORT_COMMAND, &[("client", fingerprint)])
+            .await?
+            .registry,
+    )
+}
+
+/// The whole registry.
+pub(crate) async fn read_all(client: &Client) -> Result<Registry> {
+    let mut all: Report = ask(client, REPORT_COMMAND, &[("after", "")]).await?;
+    while let Some(after) = all.next {
+        let page: Report = ask(client, REPORT_COMMAND, &[("after", &after)]).await?;
+        all.registry.add_clients(page.registry.clients);
+        all.next = page.next;
+    }
+    Ok(all.registry)
+}
+
+/// Asks a server for a change, and returns once a quorum has it.
+pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed> {
+    let json = serde_json::json!(change).to_string();
+    ask(client, CHANGE_COMMAND, &[("change", &json)]).await
 }
 
 /// Repeats `attempt` until it returns something; `None` after half a minute.

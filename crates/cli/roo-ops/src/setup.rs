@@ -230,13 +230,14 @@ impl HostArguments {
     }
 
     /// Whether the directory is complete. If so, the options must fit it.
-    fn is_set_up(&self, other_options: &[String]) -> Result<bool> {
+    fn is_set_up(&mut self, other_options: &[String]) -> Result<bool> {
         if let Some(file) = &self.adopt {
             adopt::link_config(&self.dir(), file)?;
         }
         if !self.dir().is_complete() {
             return Ok(false);
         }
+        adopt::restore_lines(self)?;
         self.check_repeated_options(other_options).map(|()| true)
     }
 
@@ -331,16 +332,11 @@ pub fn join(arguments: &mut JoinArguments) -> Result<()> {
     if dir.is_complete()
         && let (Ok(token), Ok(registry)) = (&token, dir.read_registry())
     {
-        // A token of 0.4.0 has the hash of the CA instead of keys.
-        let is_own = |key| {
-            registry.hosts.contains_key(key)
-                || registry
-                    .cas
-                    .values()
-                    .any(|it| roo_credentials::hash(&it.certificates) == *key)
-        };
         ensure!(
-            token.keys.iter().any(is_own),
+            token
+                .keys
+                .iter()
+                .any(|key| registry.hosts.contains_key(key)),
             Failure::usage(format!(
                 "{} belongs to another ensemble; delete it if you don't need its data, or choose another --dir",
                 dir.0.display()

@@ -9,6 +9,9 @@ pub const ZOOKEEPER: &str = "/zookeeper";
 pub const QUOTA: &str = "/zookeeper/quota";
 /// The node with the ensemble's configuration.
 pub const CONFIG: &str = "/zookeeper/config";
+/// The top of the nodes that only servers may write. Its parent doesn't list it, so no walk of the tree finds
+/// it, and neither quotas nor the memory limit refuse writes there.
+pub const PRIVATE: &str = "/zookeeper/config/private";
 /// The name of the node with a quota's limits.
 pub const QUOTA_LIMITS: &str = "zookeeper_limits";
 /// The name of the node with a quota's current usage.
@@ -131,6 +134,13 @@ pub fn is_under(path: &str, ancestor: &str) -> bool {
         || path
             .strip_prefix(ancestor)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Whether `path` is [`PRIVATE`] or below it.
+#[must_use]
+#[inline]
+pub fn is_private(path: &str) -> bool {
+    path.starts_with(PRIVATE) && is_under(path, PRIVATE)
 }
 
 /// The names in a path, from the root down. They end before the first empty one.

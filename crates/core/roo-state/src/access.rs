@@ -37,6 +37,8 @@ impl Default for Providers {
 pub(crate) const SASL: &str = "sasl";
 /// The SASL user that matches every ACL entry of the scheme `sasl`.
 pub(crate) const SASL_SUPER: &str = "super";
+/// The scheme with which a server writes below [`roo_proto::path::PRIVATE`]. No login gives it to a client.
+pub const SERVER: &str = "roo-server";
 
 /// Whether `acl` grants any of `perms` to any of `ids`, by a linear scan. An empty ACL permits
 /// everything.

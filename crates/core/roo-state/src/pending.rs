@@ -409,6 +409,11 @@ impl Overlay {
         created
     }
 
+    /// The nodes that the current request has changed.
+    pub(crate) fn staged_paths(&self) -> impl Iterator<Item = &str> {
+        self.staged.changes.iter().map(|(path, _)| &**path)
+    }
+
     /// Whether the current request has already changed the node.
     pub(crate) fn has_staged(&self, path: &str) -> bool {
         self.staged.position(path).is_some()

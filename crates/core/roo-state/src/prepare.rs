@@ -95,7 +95,7 @@ pub fn prepare(
     body: &Bytes,
     request: &Request<'_>,
 ) -> PreparedTxn {
-    let check = |p: &mut Preparer<'_>| check(p, request);
+    let check = |p: &mut Preparer<'_>| check(p, request).and_then(|txn| p.protect_private(txn));
     prepare_checked(state, overlay, rules, header, ids, body, check)
 }
 
@@ -265,6 +265,19 @@ impl Preparer<'_> {
             self.body.slice_ref(data)
         } else {
             Bytes::copy_from_slice(data)
+        }
+    }
+
+    /// Refuses a client's transaction that changes a private node, whatever the ACLs say.
+    // Compat: C-371 in differences.md: Apache ZooKeeper has no such nodes.
+    fn protect_private(&self, txn: Txn) -> CheckResult<Txn> {
+        let is_refused = self.overlay.staged_paths().any(path::is_private)
+            && !matches!(txn, Txn::CloseSession { .. })
+            && !self.ids.iter().any(|id| id.scheme == access::SERVER);
+        if is_refused {
+            Err(ErrorCode::NO_AUTH)
+        } else {
+            Ok(txn)
         }
     }
 

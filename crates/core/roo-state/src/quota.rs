@@ -237,7 +237,9 @@ impl State {
         if !self.rules.enforce_quota {
             return None;
         }
-        self.quotas.prefix_of(path)
+        self.quotas
+            .prefix_of(path)
+            .filter(|_| !path::is_private(path))
     }
 
     /// What a client may do on `top`, on the deepest existing node along `path`, or on that node's

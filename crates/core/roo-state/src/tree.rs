@@ -24,6 +24,7 @@ use crate::rules::Rules;
 use crate::slab::Slab;
 
 mod blobs;
+mod ephemerals;
 mod extras;
 mod index;
 mod kind;
@@ -76,6 +77,8 @@ pub struct Tree {
     expirable: BTreeSet<NodeId>,
     /// The nodes whose counter for sequential children is near its end, or beyond it.
     long_sequences: BTreeSet<NodeId>,
+    /// The node at [`path::PRIVATE`]. It has a parent, but isn't linked to it or to its siblings.
+    private: Option<NodeId>,
     /// For nodes with many children: the children in creation order, by the parent's slot.
     child_orders: BTreeMap<u32, order::Order>,
     /// The running snapshots, by id.
@@ -141,6 +144,7 @@ impl Tree {
             ephemeral_count: 0,
             expirable: BTreeSet::new(),
             long_sequences: BTreeSet::new(),
+            private: None,
             child_orders: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             snapshots_begun: 0,
@@ -392,96 +396,6 @@ impl Tree {
         }
     }
 
-    pub(crate) fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = NodeId> {
-        self.ephemerals.get(&session).into_iter().flatten().copied()
-    }
-
-    /// The number of a session's ephemeral nodes.
-    #[must_use]
-    pub fn count_ephemerals_of(&self, session: SessionId) -> usize {
-        self.ephemerals.get(&session).map_or(0, BTreeSet::len)
-    }
-
-    /// Calls `f` with the path of each of a session's ephemeral nodes whose path starts with
-    /// `prefix`. Checks at most `limit` nodes after `after`, and returns the last one if there may
-    /// be more. A session can own hundreds of thousands of nodes, usually in a few directories, so
-    /// the path of each directory is built only once.
-    pub(crate) fn each_ephemeral(
-        &self,
-        session: SessionId,
-        prefix: &[u8],
-        after: Option<NodeId>,
-        limit: usize,
-        mut f: impl FnMut(&[u8]),
-    ) -> Option<NodeId> {
-        let mut path = Vec::new();
-        // The current parent's slot, the length of its path, and whether its children can match.
-        let mut directory = (NONE, 0, false);
-        let mut last_checked = None;
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let owned = self.ephemerals.get(&session)?;
-        for (number, id) in (1..).zip(owned.range((from, Bound::Unbounded))) {
-            let id = *id;
-            if number > limit {
-                return last_checked;
-            }
-            last_checked = Some(id);
-            let node = self.at(id);
-            if directory.0 != node.parent {
-                path.clear();
-                if node.parent != ROOT.0 {
-                    self.put_path(NodeId(node.parent), &mut path);
-                }
-                path.push(b'/');
-                let may_match = path.iter().zip(prefix).all(|(a, b)| a == b);
-                directory = (node.parent, path.len(), may_match);
-            }
-            let (_, length, may_match) = directory;
-            if !may_match {
-                continue;
-            }
-            path.truncate(length);
-            path.extend_from_slice(self.name_of(node));
-            if path.starts_with(prefix) {
-                f(&path);
-            }
-        }
-        None
-    }
-
-    /// Removes and returns the first of a session's ephemeral nodes, like [`Self::take_ephemerals_of`].
-    pub(crate) fn take_first_ephemerals_of(
-        &mut self,
-        session: SessionId,
-        count: usize,
-    ) -> BTreeSet<NodeId> {
-        let Some((owned, end)) = self.ephemerals.get_mut(&session).and_then(|owned| {
-            let end = *owned.iter().nth(count)?;
-            Some((owned, end))
-        }) else {
-            return self.take_ephemerals_of(session);
-        };
-        self.ephemeral_count -= count;
-        let rest = owned.split_off(&end);
-        core::mem::replace(owned, rest)
-    }
-
-    /// Removes and returns the set of a session's ephemeral nodes, in order. The caller then
-    /// removes the nodes themselves, which is faster without looking for each one in the set.
-    pub(crate) fn take_ephemerals_of(&mut self, session: SessionId) -> BTreeSet<NodeId> {
-        let taken = self.ephemerals.remove(&session).unwrap_or_default();
-        self.ephemeral_count -= taken.len();
-        taken
-    }
-
-    pub(crate) fn sessions_with_ephemerals(&self) -> impl Iterator<Item = SessionId> {
-        self.ephemerals.keys().copied()
-    }
-
-    pub(crate) const fn ephemeral_count(&self) -> usize {
-        self.ephemeral_count
-    }
-
     /// The containers and TTL nodes after `after`, in a fixed order.
     pub(crate) fn expirable_nodes(&self, after: Option<NodeId>) -> impl Iterator<Item = NodeId> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -493,7 +407,10 @@ impl Tree {
     pub(crate) fn insert(&mut self, parent: NodeId, new: &NewNode<'_>) -> NodeId {
         let hashes = NodeHashes::of(new, &self.hasher, &self.rules);
         let id = self.store(parent, new, hashes);
-        self.link(id);
+        if self.private != Some(id) {
+            self.link(id);
+            self.add_to_order(parent, id);
+        }
         self.index.insert(hashes.hash, id.0, &self.nodes);
         let bytes = new.data.map_or(0, <[u8]>::len) as u64;
         let ephemerals = u32::from(self.is_ephemeral(id));
@@ -504,7 +421,6 @@ impl Tree {
             parent_info.ephemerals_below += ephemerals;
             parent_info.bytes_below += bytes;
         });
-        self.add_to_order(parent, id);
         for cursor in self.snapshots.values_mut() {
             cursor.on_insert(id);
         }
@@ -532,6 +448,8 @@ impl Tree {
         self.digest = self.digest.wrapping_add(self.digest_of(id));
         if is_counted {
             self.stat_hash = self.stat_hash.wrapping_add(digest::stat_hash(&new.stat));
+        } else if new.path == path::PRIVATE {
+            self.private.get_or_insert(id);
         }
         self.register_kind(id, new.stat.ephemeral_owner);
         self.track_sequence(id, 0, new.stat.cversion);
@@ -586,6 +504,13 @@ impl Tree {
         if id == ROOT {
             return;
         }
+        // Only a damaged log deletes the parent of the private node.
+        if let Some(private) = self.private
+            && core::iter::successors(self.parent(private), |it| self.parent(*it))
+                .any(|it| it == id)
+        {
+            self.remove(private);
+        }
         let mut descendants: Vec<NodeId> = self.descendant_ids(id).collect();
         // A running snapshot needs all these records unchanged, so save them before removing the
         // first one.
@@ -598,10 +523,9 @@ impl Tree {
         self.remove_leaf(id);
     }
 
-    fn remove_leaf(&mut self, id: NodeId) {
+    fn unlink(&mut self, id: NodeId) {
         let node = self.at(id);
-        let (prev, next, hash) = (node.prev, node.next, node.hash);
-        let (parent, bytes) = (NodeId(node.parent), node.data_len() as u64);
+        let (prev, next, parent) = (node.prev, node.next, NodeId(node.parent));
         if next != NONE {
             self.at_mut(NodeId(next)).prev = prev;
         }
@@ -614,6 +538,14 @@ impl Tree {
             parent_info.first_child = next;
         }
         parent_info.num_children -= 1;
+    }
+
+    fn remove_leaf(&mut self, id: NodeId) {
+        if self.private.take_if(|it| *it == id).is_none() {
+            self.unlink(id);
+        }
+        let node = self.at(id);
+        let (parent, hash, bytes) = (NodeId(node.parent), node.hash, node.data_len() as u64);
         let ephemerals = u32::from(self.is_ephemeral(id));
         let path_bytes = self.path_len(id);
         let overhead = path_bytes as u64 + self.acls.cost(self.acl_id(id));

@@ -29,6 +29,8 @@ pub const CA: &str = "ca.pem";
 pub const CA_KEY: &str = "ca-key.pem";
 /// The host's copy of the [`Registry`]: a line with its hash, and one with JSON.
 pub const REGISTRY: &str = "credentials";
+/// See [`crate::issued`].
+pub const ISSUED: &str = "issued";
 /// The key by which the ensemble knows this host.
 pub const HOST_KEY: &str = "host-key.pem";
 /// The host's key, and the server's certificate.
@@ -43,8 +45,6 @@ pub const PENDING_FILE: &str = "pending.json";
 pub const SECRET: &str = "roo.secret";
 /// On a host, `roo` logs in as `CN=operator@HOST`.
 pub const OPERATOR_NAME: &str = "operator";
-/// The superuser in the `zoo.cfg` of a directory from 0.4.0.
-pub const OPERATOR_SUBJECT: &str = "CN=operator";
 
 /// The directory that the systemd unit may write.
 const SYSTEM_DIR: &str = "/var/lib/rookeeper";
@@ -120,7 +120,7 @@ impl HostDir {
         write().map_err(|error| self.error("write", name, &error))
     }
 
-    fn error(&self, action: &str, name: &str, error: &dyn Display) -> io::Error {
+    pub(crate) fn error(&self, action: &str, name: &str, error: &dyn Display) -> io::Error {
         io::Error::other(format!(
             "cannot {action} {}: {error}",
             self.path(name).display()

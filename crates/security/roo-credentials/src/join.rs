@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use roo_tls::pki::HostKey;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::hash;
-use crate::registry::{Host, Registry};
+use crate::registry::signature::Signed;
+use crate::registry::{Host, Registry, Signature};
 
-/// The node with the [`Tokens`] as JSON.
-pub const TOKENS_PATH: &str = "/zookeeper/config/join";
+/// The most tokens that can be valid at once.
+const MAX_TOKENS: usize = 1000;
 
 /// The highest id that fits into session ids.
 const MAX_SERVER_ID: i64 = 254;
@@ -156,10 +159,9 @@ pub struct Tokens {
 /// What the ensemble knows about a token.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct TokenEntry {
-    /// The hash of the secret and of [`Registry::token_key`], without which nobody can forge an entry.
+    /// The hash of the secret.
     secret_hash: String,
-    /// The hash of the registry's token key alone, without the secret.
-    #[serde(default)]
+    /// The hash of the [`Registry::token_key`] at its creation.
     key_hash: String,
     /// In ms since 1970.
     pub expires_at: i64,
@@ -167,30 +169,77 @@ pub struct TokenEntry {
     pub uses: usize,
     /// The ids that it has granted, by the hash of the host's key.
     pub granted: BTreeMap<String, i64>,
+    signature: Signature,
+}
+
+impl Signed for TokenEntry {
+    fn signed_content(&self, id: &str) -> Value {
+        json!([
+            "token",
+            id,
+            self.secret_hash,
+            self.key_hash,
+            self.expires_at,
+            self.uses
+        ])
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+}
+
+impl TokenEntry {
+    /// Whether a host has created the token, and nobody who may have seen it was revoked since.
+    fn is_current(&self, id: u32, registry: &Registry) -> bool {
+        let signer = || self.signer(&id.to_string(), registry);
+        self.key_hash == hash(&registry.token_key())
+            && signer().is_some_and(|it| it.revoked_in.is_none())
+    }
 }
 
 impl Tokens {
     /// Forgets the tokens that are no longer valid at `now`, in ms since 1970.
     pub fn prune(&mut self, registry: &Registry, now: i64) {
-        let key_hash = hash(&registry.token_key());
         self.tokens
-            .retain(|_, it| it.expires_at > now && it.key_hash == key_hash);
+            .retain(|id, it| it.expires_at > now && it.is_current(*id, registry));
     }
 
-    /// Adds a token and returns its id.
-    pub fn add(&mut self, registry: &Registry, secret: &str, uses: usize, expires_at: i64) -> u32 {
-        self.last_token = self.last_token.wrapping_add(1);
-        self.tokens.insert(
-            self.last_token,
-            TokenEntry {
-                secret_hash: hash(&(registry.token_key() + secret)),
-                key_hash: hash(&registry.token_key()),
-                expires_at,
-                uses,
-                granted: BTreeMap::new(),
-            },
-        );
-        self.last_token
+    /// Adds a token with the [`hash`] of its secret, and returns its id.
+    ///
+    /// # Errors
+    /// If there are too many, or signing fails.
+    pub fn add(
+        &mut self,
+        registry: &Registry,
+        secret_hash: &str,
+        uses: usize,
+        expires_at: i64,
+        signer: &HostKey,
+    ) -> Result<u32, String> {
+        if secret_hash.len() != hash("").len() {
+            return Err("the hash of the token's secret is malformed".into());
+        }
+        if self.tokens.len() >= MAX_TOKENS {
+            return Err(format!(
+                "there are {MAX_TOKENS} valid tokens; revoke some with `roo token revoke`"
+            ));
+        }
+        let id = self.last_token.wrapping_add(1);
+        let mut entry = TokenEntry {
+            secret_hash: secret_hash.into(),
+            key_hash: hash(&registry.token_key()),
+            expires_at,
+            uses,
+            granted: BTreeMap::new(),
+            signature: Signature::default(),
+        };
+        entry.signature = entry
+            .sign(&id.to_string(), signer)
+            .map_err(|it| it.to_string())?;
+        self.tokens.insert(id, entry);
+        self.last_token = id;
+        Ok(id)
     }
 
     /// Counts a use of a token, and returns the host's id. Ids aren't reused until all have been, so a
@@ -205,10 +254,9 @@ impl Tokens {
         members: &[i64],
         now: i64,
     ) -> Result<i64, &'static str> {
-        let entry = self
-            .tokens
-            .get_mut(&request.token)
-            .filter(|it| it.secret_hash == hash(&(registry.token_key() + &request.secret)));
+        let entry = self.tokens.get_mut(&request.token).filter(|it| {
+            it.secret_hash == hash(&request.secret) && it.is_current(request.token, registry)
+        });
         let entry = entry.ok_or("the token is wrong, revoked or expired, or a host or an operator was removed since its creation")?;
         if entry.expires_at <= now {
             return Err("the token has expired");

@@ -3,11 +3,14 @@
 //! - [`admin_token`][]: lets users who can read a server's data directory run its admin commands
 //! - [`host_dir`][]: the files that `roo init` and `roo join` create, and the renewal of certificates
 //! - [`registry`][]: whom such an ensemble trusts; [`trust_store`][]: a running server's copy of that
+//! - [`change`][]: what operators can change in it; [`issued`][]: the certificates that one host has issued
 //! - [`join`][]: tokens and messages with which a host joins
 //! - [`peer_secret`] and [`peer_tls`]: how servers authenticate each other
 
 pub mod admin_token;
+pub mod change;
 pub mod host_dir;
+pub mod issued;
 pub mod join;
 pub mod peer_secret;
 pub mod peer_tls;

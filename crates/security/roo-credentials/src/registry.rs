@@ -4,13 +4,17 @@
 //! When a member lets a host join, it signs the host's public key. With this *endorsement*, the
 //! host can connect to servers whose copy of the registry doesn't list it yet.
 //!
-//! There is a copy in the tree, and one in each host's directory. Every fact in it only moves in one
-//! direction, such as from valid to revoked, and [`Registry::merge`] keeps the later state. So copies
-//! can be merged in any order, and an old one can't undo a revocation. ADR 0062 has the design.
+//! The tree has all of it ([`nodes`]). Each host's directory has a copy without the valid certificates of
+//! clients. Every fact in that copy only moves in one direction, such as from valid to revoked, and
+//! [`Registry::merge`] keeps the later state. So copies can be merged in any order, and an old one can't undo
+//! a revocation. ADR 0062 has the design.
 //!
 //! Times are in ms since 1970.
 
+pub mod expiry;
 mod merge;
+pub mod nodes;
+pub(crate) mod signature;
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -21,19 +25,12 @@ use roo_tls::pki::{HostKey, PkiError};
 use roo_tls::{Description, describe};
 use serde::{Deserialize, Serialize};
 
-use self::merge::Entry as _;
-pub use self::merge::Signature;
+pub use self::signature::Signature;
+use self::signature::Signed as _;
 use crate::hash;
-use crate::host_dir::OPERATOR_SUBJECT;
 
-/// The node with the [`Registry`] as JSON.
-pub const REGISTRY_PATH: &str = "/zookeeper/config/credentials";
-
-/// The most client certificates. With these, the registry still fits into a node.
-pub const MAX_CLIENTS: usize = 2000;
-
-/// How many certificates of one client are kept even if they have expired.
-const KEPT_PER_CLIENT: usize = 3;
+/// Certificates of clients by [`Description::fingerprint`].
+pub type Clients = BTreeMap<String, Client>;
 
 /// How many endorsements a host presents.
 const MAX_ENDORSEMENTS: usize = 8;
@@ -47,12 +44,12 @@ pub struct Registry {
     pub cas: BTreeMap<String, Ca>,
     /// By [`HostKey::id`].
     pub hosts: BTreeMap<String, Host>,
-    /// By [`Description::fingerprint`].
-    pub clients: BTreeMap<String, Client>,
+    /// A server's own copy only has the revoked ones, and those that it has yet to write to the tree.
+    pub clients: Clients,
     /// The servers that were members before the registry existed, each with whether it must now
     /// present a recorded key.
     pub earlier_members: BTreeMap<i64, bool>,
-    /// Whether `earlier_members` may connect without TLS as long as they need no recorded key.
+    /// Whether the ensemble ran before it got a registry. Otherwise, `earlier_members` has no effect.
     pub is_adopted: bool,
     /// Counts the changes that a disaster must not undo: revocations of clients, and changes of the CA.
     pub revision: u64,
@@ -100,11 +97,11 @@ pub struct Client {
     pub is_operator: bool,
     /// The [`Ca::generation`] of its issuer.
     pub ca_generation: u32,
-    /// Higher than that of the same subject's earlier certificates.
+    /// Orders certificates with the same `valid_from`.
     pub serial: u32,
     pub valid_from: i64,
     pub expires_at: i64,
-    /// At most an hour before its last use.
+    /// The tree has the first use of the latest day.
     pub last_used: Option<i64>,
     pub is_revoked: bool,
     pub signature: Signature,
@@ -136,8 +133,10 @@ pub enum PeerRefusal {
          `roo token create`"
     )]
     WrongKey(i64),
-    #[error("it has connected without TLS, which is normal for a moment during an adoption")]
-    NoTls,
+    #[error(
+        "it doesn't enforce the list of credentials; check that its zoo.cfg has pki.dir. During an adoption, this is normal for a moment"
+    )]
+    NotEnforcing,
     #[error("it hasn't joined this ensemble; `roo token create` prints the command for that")]
     Unrecorded,
 }
@@ -157,6 +156,36 @@ impl Host {
 }
 
 impl Client {
+    /// The record of a certificate, which `signer` vouches for at the time `now`.
+    ///
+    /// # Errors
+    /// If signing fails.
+    pub fn new(
+        certificate: &Description,
+        (ca_generation, is_operator): (u32, bool),
+        signer: &HostKey,
+        now: i64,
+    ) -> Result<Self, PkiError> {
+        let valid_from = millis(certificate.valid.from);
+        let mut client = Self {
+            subject: certificate.subject.clone(),
+            is_operator,
+            ca_generation,
+            serial: now.saturating_sub(valid_from).try_into().unwrap_or(0),
+            valid_from,
+            expires_at: millis(certificate.valid.to),
+            ..Self::default()
+        };
+        client.signature = client.sign(&certificate.fingerprint, signer)?;
+        Ok(client)
+    }
+
+    /// The content of its node.
+    #[must_use]
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
     /// The argument of `roo cert client` that gives this subject.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -168,25 +197,24 @@ impl Client {
 }
 
 impl Registry {
-    /// Forgets the certificates of retired CAs, and old ones that had expired when their client got its
-    /// latest one. This reads no clock, so all copies agree.
-    fn prune(&mut self) {
-        let mut obsolete = Vec::new();
-        for certificates in self.clients_by_subject().values() {
-            // Revoked entries need no signature and could be forged, so they don't count as
-            // renewals.
-            let mut valid = certificates.iter().filter(|(_, it)| !it.is_revoked);
-            let renewed_at = valid.next().map_or(0, |(_, it)| it.valid_from);
-            let expired = valid
-                .skip(KEPT_PER_CLIENT - 1)
-                .filter(|(_, it)| it.expires_at < renewed_at);
-            let retired = certificates
-                .iter()
-                .filter(|(_, it)| !self.trusts_ca(it.ca_generation));
-            obsolete.extend(expired.chain(retired).map(|(id, _)| (*id).to_owned()));
-        }
-        for id in obsolete {
-            self.clients.remove(&id);
+    /// The part that servers exchange and merge: everything but the valid certificates of clients.
+    #[must_use]
+    pub fn shared(mut self) -> Self {
+        self.clients.retain(|_, it| it.is_revoked);
+        self
+    }
+
+    /// Adds records from the tree or another copy, unless they are revoked here, their CA isn't trusted, or
+    /// they belong to another ensemble. Their signatures are only checked when they are used.
+    pub fn add_clients(&mut self, clients: Clients) {
+        for (id, client) in clients {
+            if self.trusts_ca(client.ca_generation)
+                && self.hosts.contains_key(&client.signature.signer)
+            {
+                let last_used = client.last_used;
+                let own = self.clients.entry(id).or_insert(client);
+                own.last_used = own.last_used.max(last_used);
+            }
         }
     }
 
@@ -201,7 +229,7 @@ impl Registry {
                 .push((id.as_str(), client));
         }
         for certificates in subjects.values_mut() {
-            certificates.sort_by_key(|(_, it)| std::cmp::Reverse((it.serial, it.valid_from)));
+            certificates.sort_by_key(|(_, it)| std::cmp::Reverse((it.valid_from, it.serial)));
         }
         subjects
     }
@@ -367,20 +395,20 @@ impl Registry {
         }
     }
 
-    /// The members that are still accepted without a recorded key.
+    /// The members that wait to be adopted, and until then are accepted without TLS.
     pub fn keyless_members(&self) -> impl Iterator<Item = i64> {
         self.earlier_members
             .iter()
-            .filter(|(_, needs_key)| !**needs_key)
+            .filter(|(_, needs_key)| self.is_adopted && !**needs_key)
             .map(|(id, _)| *id)
     }
 
-    /// Whether a server may connect as `id`. `keys` is from [`roo_tls::pki::endorsed_keys`], and empty without TLS.
+    /// Whether a server may connect as `id`. `keys` is from [`roo_tls::pki::endorsed_keys`], and empty without `pki.dir`.
     ///
     /// # Errors
     /// With the reason why not.
     pub fn check_peer(&self, id: i64, keys: &[String]) -> Result<(), PeerRefusal> {
-        if self.keyless_members().any(|it| it == id) && (self.is_adopted || !keys.is_empty()) {
+        if self.keyless_members().any(|it| it == id) {
             return Ok(());
         }
         let mut known = keys
@@ -388,7 +416,7 @@ impl Registry {
             .enumerate()
             .filter_map(|(at, key)| Some((at, self.hosts.get(key)?)));
         match known.next() {
-            None if keys.is_empty() => Err(PeerRefusal::NoTls),
+            None if keys.is_empty() => Err(PeerRefusal::NotEnforcing),
             Some((_, host)) if host.revoked_in.is_some() => Err(PeerRefusal::Removed),
             Some((0, host)) if host.id == id => Ok(()),
             _ if self.trusts_server(id) => Err(PeerRefusal::WrongKey(id)),
@@ -414,42 +442,6 @@ impl Registry {
             .collect()
     }
 
-    /// Records a client's certificate, unless that is done.
-    ///
-    /// # Errors
-    /// If signing fails.
-    pub fn add_client(
-        &mut self,
-        certificate: &Description,
-        ca_generation: u32,
-        is_operator: bool,
-        signer: &HostKey,
-    ) -> Result<(), PkiError> {
-        let id = &certificate.fingerprint;
-        if self.clients.contains_key(id) {
-            return Ok(());
-        }
-        let earlier = self
-            .clients
-            .values()
-            .filter(|it| it.subject == certificate.subject);
-        let mut client = Client {
-            subject: certificate.subject.clone(),
-            is_operator,
-            ca_generation,
-            serial: earlier
-                .map(|it| it.serial.saturating_add(1))
-                .max()
-                .unwrap_or(0),
-            valid_from: millis(certificate.valid.from),
-            expires_at: millis(certificate.valid.to),
-            ..Client::default()
-        };
-        client.signature = client.sign(id, signer)?;
-        self.clients.insert(id.clone(), client);
-        Ok(())
-    }
-
     /// Why a recorded certificate is no longer accepted, apart from its expiry.
     #[must_use]
     pub fn refusal_of(&self, client: &Client) -> Option<ClientRefusal> {
@@ -459,23 +451,28 @@ impl Registry {
         (!self.trusts_ca(client.ca_generation)).then_some(ClientRefusal::RetiredCa)
     }
 
-    fn trusts_ca(&self, generation: u32) -> bool {
+    pub(crate) fn trusts_ca(&self, generation: u32) -> bool {
         self.cas
             .values()
             .any(|it| it.generation == generation && !it.is_retired)
     }
 
-    /// Checks a certificate that TLS has accepted, and returns whether it's a superuser's.
+    /// Checks a certificate that TLS has accepted, and returns whether it's a superuser's. `record` is
+    /// the tree's entry for it, with a valid signature.
     ///
     /// # Errors
     /// With the reason for a refusal.
-    pub fn check_client(&self, certificate: &Description) -> Result<bool, ClientRefusal> {
+    pub fn check_client(
+        &self,
+        certificate: &Description,
+        record: Option<&Client>,
+    ) -> Result<bool, ClientRefusal> {
         if let Some(host) = self.hosts.get(&certificate.key_id) {
             return host
                 .revoked_in
                 .map_or(Ok(true), |_| Err(ClientRefusal::RemovedHost));
         }
-        if let Some(client) = self.clients.get(&certificate.fingerprint) {
+        if let Some(client) = self.clients.get(&certificate.fingerprint).or(record) {
             return self.refusal_of(client).map_or(Ok(client.is_operator), Err);
         }
         self.ca_without_records().ok_or(ClientRefusal::Unrecorded)?;
@@ -489,15 +486,15 @@ impl Registry {
         Ok(false)
     }
 
-    /// The secret on which join tokens depend. It changes whenever a host or an operator is revoked,
-    /// because they may have seen a token, and when a CA is retired.
+    /// Join tokens are only valid while this stays the same. It changes whenever a host or an operator is
+    /// revoked, because they may have seen a token, and when a CA is retired.
     #[must_use]
     pub fn token_key(&self) -> String {
         let hosts = self.hosts.iter().filter(|(_, it)| it.revoked_in.is_some());
         let operators = self
             .clients
             .iter()
-            .filter(|(_, it)| it.is_revoked && (it.is_operator || it.subject == OPERATOR_SUBJECT));
+            .filter(|(_, it)| it.is_revoked && it.is_operator);
         let cas = self.cas.iter().filter(|(_, it)| it.is_retired);
         let revoked = hosts
             .map(|it| it.0)

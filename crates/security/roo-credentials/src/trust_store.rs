@@ -2,46 +2,69 @@
 //!
 //! The registry lists the CAs, hosts and client certificates that an ensemble of `roo init` trusts.
 
+mod advice;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
+use roo_state::tree::Tree;
+use roo_tls::Description;
 use roo_tls::pki::HostKey;
-use roo_tls::{Description, describe};
 use serde::{Deserialize, Serialize};
 
-use crate::hash;
-use crate::host_dir::{CA, HOST_KEY, HostDir, REGISTRY, SECRET, SERVER};
-use crate::registry::{ClientRefusal, Host, MAX_CLIENTS, PeerRefusal, Registry};
+pub use self::advice::{Advice, Expiration};
+use crate::host_dir::{HOST_KEY, HostDir};
+use crate::issued::IssuedFile;
+use crate::registry::expiry::DAY_MS;
+use crate::registry::nodes::{self, Nodes, client_path, read_client};
+use crate::registry::signature::Signed as _;
+use crate::registry::{Client, ClientRefusal, Clients, PeerRefusal, Registry};
 
-/// The admin command that returns a [`Report`].
+/// The admin command that returns a [`Report`]. With the argument `client`, a fingerprint, the registry also
+/// has that certificate. With `after`, it has the next [`PAGE_SIZE`] certificates after that fingerprint.
 pub const REPORT_COMMAND: &str = "credentials";
+pub const PAGE_SIZE: usize = 1000;
 
-const ROTATE: &str = "replace the CA, starting with `roo cert rotate begin`";
-
-/// Uses are recorded once in each period of this length, because that takes a write.
-const USE_PERIOD_MS: i64 = 3_600_000;
+/// Certificates from before the registry are only recorded while there are fewer than this many. Anybody with
+/// their CA's key could make more.
+const MAX_UNRECORDED: usize = 10_000;
 
 /// See the module's documentation.
 pub struct TrustStore {
     pub dir: HostDir,
     pub key: HostKey,
+    pub issued: IssuedFile,
     /// Whether this server has compared its copy with a majority's since it started. After a restore, the
     /// tree alone doesn't tell it what it has missed.
     pub has_asked_majority: AtomicBool,
     /// The [`Registry::revision`] that the files and the certificates in use reflect.
     pub stored_revision: AtomicU64,
     registry: Mutex<Arc<Registry>>,
-    /// The zxid of the last change of the registry's node that has been merged.
+    /// The zxid of the last change of the registry's nodes that has been merged.
     merged_zxid: AtomicI64,
     /// The active ensemble.
     pub ensemble: Mutex<Arc<Ensemble>>,
     logins: Mutex<Vec<Weak<Login>>>,
+    /// The latest use of each certificate on this server, by its fingerprint.
+    uses: Mutex<BTreeMap<String, Use>>,
+    /// See [`Registry::forget_revocations`].
+    horizon: AtomicI64,
+}
+
+/// When a certificate was last used.
+#[derive(Clone, Debug)]
+pub struct Use {
+    /// Its record, with [`Client::last_used`].
+    pub record: Client,
+    /// Whether the tree needs the record, because the certificate is older than the registry.
+    pub is_unrecorded: bool,
+    /// Whether the tree has a use of that day.
+    is_saved: bool,
 }
 
 /// A connection's use of a certificate. It ends when this is dropped.
@@ -51,6 +74,8 @@ pub struct Login {
     pub is_superuser: bool,
     /// The id of a connection on the client port.
     pub connection: Option<u64>,
+    /// Its record at the time of the handshake.
+    record: Option<Client>,
     is_revoked: AtomicBool,
 }
 
@@ -61,24 +86,24 @@ pub struct Report {
     pub connections: BTreeMap<String, usize>,
     /// See [`TrustStore::stored_revision`].
     pub stored_revision: u64,
+    /// When each certificate was last used on this server, if that was recently.
+    #[serde(default)]
+    pub last_used: BTreeMap<String, i64>,
+    /// The argument `after` for the next page.
+    #[serde(default)]
+    pub next: Option<String>,
 }
 
-/// Something that stops working at a known time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expiration {
-    /// Such as "the certificate of the client app".
-    pub what: String,
-    pub at: SystemTime,
-    pub remedy: String,
-}
-
-/// A finding for `roo doctor`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Advice {
-    /// Whether the finding is a warning rather than a note.
-    pub is_warning: bool,
-    pub problem: String,
-    pub remedy: String,
+impl Report {
+    /// Adds the tree's records, and brings their last uses up to date.
+    pub fn add_clients(&mut self, clients: Clients) {
+        self.registry.add_clients(clients);
+        for (id, time) in &self.last_used {
+            if let Some(client) = self.registry.clients.get_mut(id) {
+                client.last_used = client.last_used.max(Some(*time));
+            }
+        }
+    }
 }
 
 impl Login {
@@ -95,52 +120,13 @@ impl fmt::Debug for TrustStore {
     }
 }
 
-/// The registry and the key for a directory of 0.4.0, which has neither. All hosts arrive at the same id.
-fn upgrade(dir: &HostDir, mut host: Host, ensemble: &Ensemble) -> io::Result<(Registry, HostKey)> {
-    let (key, ca) = (dir.read_key(SERVER)?, dir.read(CA)?);
-    if dir.path(REGISTRY).exists() {
-        return Ok((dir.read_registry()?, key));
-    }
-    let secret = dir.read(SECRET)?;
-    let mut registry = Registry {
-        id: hash(&format!("registry {}", secret.trim())),
-        earlier_members: ensemble.members.keys().map(|id| (id.0, false)).collect(),
-        ..Registry::default()
-    };
-    host.names = describe(&dir.read(SERVER)?)
-        .map_err(io::Error::other)?
-        .names;
-    registry.add_ca(&ca, true, &key).map_err(io::Error::other)?;
-    registry
-        .add_host(host, &key.public_key(), &key)
-        .map_err(io::Error::other)?;
-    Ok((registry, key))
-}
-
 impl TrustStore {
     /// Reads the directory of server `me`, without changing it.
     ///
     /// # Errors
     /// If a file is unusable, or belongs to another host.
-    pub fn load(
-        dir: HostDir,
-        me: ServerId,
-        join_port: u16,
-        ensemble: &Ensemble,
-    ) -> io::Result<Self> {
-        let (mut registry, key) = if dir.path(HOST_KEY).exists() {
-            (dir.read_registry()?, dir.read_key(HOST_KEY)?)
-        } else {
-            upgrade(
-                &dir,
-                Host {
-                    id: me.0,
-                    join_port,
-                    ..Host::default()
-                },
-                ensemble,
-            )?
-        };
+    pub fn load(dir: HostDir, me: ServerId, ensemble: &Ensemble) -> io::Result<Self> {
+        let (mut registry, key) = (dir.read_registry()?, dir.read_key(HOST_KEY)?);
         if registry.hosts.get(&key.id()).is_none_or(|it| it.id != me.0) {
             return Err(io::Error::other(format!(
                 "{HOST_KEY} isn't the key of server {0}; restore that file, or delete the directory and run \
@@ -153,6 +139,9 @@ impl TrustStore {
             .entry(me.0)
             .and_modify(|needs_key| *needs_key = true);
         Ok(Self {
+            issued: IssuedFile::new(dir.clone()),
+            uses: Mutex::default(),
+            horizon: 0.into(),
             dir,
             key,
             registry: Mutex::new(Arc::new(registry)),
@@ -180,34 +169,50 @@ impl TrustStore {
         }
     }
 
-    /// Merges the content of the registry's node, which the transaction `zxid` has written.
-    pub fn merge_node(&self, zxid: i64, json: &[u8]) {
-        if self.merged_zxid.load(Ordering::SeqCst) != zxid && self.merge_json(json) {
+    /// Merges the copy in the tree. That is cheap if it hasn't changed.
+    pub fn merge_tree(&self, tree: &Tree) {
+        if let Some(zxid) = tree.find(nodes::REGISTRY).map(|it| tree.stat(it).mzxid)
+            && self.merged_zxid.load(Ordering::SeqCst) != zxid
+            && Nodes::read(tree, nodes::REGISTRY)
+                .parse()
+                .is_some_and(|it| self.merge(&it))
+        {
             self.merged_zxid.store(zxid, Ordering::SeqCst);
         }
     }
 
-    /// Merges another copy. Returns false if it's unusable, or would leave no CA or shut out a member. Such a
-    /// copy is forged, or this server will soon learn of the removal.
-    pub fn merge_json(&self, json: &[u8]) -> bool {
-        let Ok(other) = serde_json::from_slice::<Registry>(json) else {
-            return false;
-        };
+    /// Merges another copy. Returns false if it has another id, or would leave no CA or shut out a member. Such
+    /// a copy is forged, or this server will soon learn of the removal.
+    pub fn merge(&self, other: &Registry) -> bool {
         let (ensemble, mut is_merged) = (Arc::clone(&self.ensemble.lock()), false);
         self.update(|own| {
             let mut merged = own.clone();
-            merged.merge(&other);
+            merged.merge(other);
+            merged.forget_revocations(self.horizon());
+            let is_kept = |id: &ServerId| merged.trusts_server(id.0) || !own.trusts_server(id.0);
             is_merged = own.id == other.id
                 && !merged.trusted_cas().is_empty()
-                && ensemble
-                    .members
-                    .keys()
-                    .all(|id| merged.trusts_server(id.0) || !own.trusts_server(id.0));
+                && ensemble.members.keys().all(is_kept);
             if is_merged {
                 *own = merged;
             }
         });
         is_merged
+    }
+
+    /// The last argument of [`Self::forget_before`].
+    #[must_use]
+    pub fn horizon(&self) -> i64 {
+        self.horizon.load(Ordering::Relaxed)
+    }
+
+    /// Forgets the revocations of certificates that expired before `horizon`, and uses that the tree has.
+    pub fn forget_before(&self, horizon: i64) {
+        self.horizon.store(horizon, Ordering::Relaxed);
+        self.update(|it| it.forget_revocations(horizon));
+        let mut uses = self.uses.lock();
+        let latest = uses.values().filter_map(|it| it.record.last_used).max();
+        uses.retain(|_, it| it.record.last_used >= latest.map(|time| time - 2 * DAY_MS));
     }
 
     /// Like [`Registry::check_peer`]. A member that has shown its key once must always show it.
@@ -238,44 +243,91 @@ impl TrustStore {
     /// With the reason for a refusal.
     pub fn admit_client(
         &self,
+        tree: &Tree,
         certificate: Description,
         connection: Option<u64>,
         now: i64,
     ) -> Result<Arc<Login>, ClientRefusal> {
+        let (registry, id) = (self.registry(), &certificate.fingerprint);
+        let record = read_client(tree, id).filter(|it| it.signer(id, &registry).is_some());
         let login = Arc::new(Login {
-            is_superuser: self.registry().check_client(&certificate)?,
+            is_superuser: registry.check_client(&certificate, record.as_ref())?,
             certificate,
             connection,
+            record,
             is_revoked: false.into(),
         });
-        self.record_uses(std::slice::from_ref(&login), now);
+        self.record_use(tree, &registry, &login, now);
         self.logins.lock().push(Arc::downgrade(&login));
         Ok(login)
     }
 
-    fn record_uses(&self, logins: &[Arc<Login>], now: i64) {
+    /// Checks a certificate that was admitted earlier.
+    ///
+    /// # Errors
+    /// With the reason for a refusal.
+    pub fn check_login(&self, tree: &Tree, login: &Login) -> Result<(), ClientRefusal> {
         let registry = self.registry();
-        let is_due = |it: &&Description| match registry.clients.get(&it.fingerprint) {
-            Some(client) => client.last_used < Some(now - now % USE_PERIOD_MS),
-            None => {
-                !registry.hosts.contains_key(&it.key_id) && registry.clients.len() < MAX_CLIENTS / 2
-            }
+        // A removed host may have fed this server a false tree, which the true one has replaced since.
+        let is_genuine = |it: &&Client| {
+            let signer = registry.hosts.get(&it.signature.signer);
+            signer.is_some_and(|it| it.revoked_in.is_none())
+                || tree
+                    .find(&client_path(&login.certificate.fingerprint))
+                    .is_some()
         };
-        let due = Vec::from_iter(logins.iter().map(|it| &it.certificate).filter(is_due));
-        if due.is_empty() {
+        let record = login.record.as_ref().filter(is_genuine);
+        registry.check_client(&login.certificate, record).map(drop)
+    }
+
+    fn record_use(&self, tree: &Tree, registry: &Registry, login: &Login, now: i64) {
+        let (certificate, mut uses) = (&login.certificate, self.uses.lock());
+        if let Some(known) = uses.get_mut(&certificate.fingerprint) {
+            let before = known.record.last_used.replace(now);
+            known.is_saved &= before.is_some_and(|it| it / DAY_MS == now / DAY_MS);
             return;
         }
-        self.update(|changed| {
-            for certificate in due {
-                if let Some(ca) = registry.ca_without_records() {
-                    // The certificate needs no record, and the next review tries again.
-                    let _ = changed.add_client(certificate, ca.generation, false, &self.key);
-                }
-                if let Some(client) = changed.clients.get_mut(&certificate.fingerprint) {
-                    client.last_used = client.last_used.max(Some(now));
-                }
+        let inherited = || registry.clients.get(&certificate.fingerprint);
+        let record = login.record.as_ref().or_else(inherited).cloned();
+        let is_unrecorded = record.is_none();
+        let new_record = || {
+            let recorded = tree
+                .find(nodes::CLIENTS)
+                .map_or(0, |it| tree.num_children(it));
+            let has_room = uses.len().max(recorded as usize) < MAX_UNRECORDED;
+            let is_host = registry.hosts.contains_key(&certificate.key_id);
+            let ca = registry
+                .ca_without_records()
+                .filter(|_| has_room && !is_host)?;
+            Client::new(certificate, (ca.generation, false), &self.key, now).ok()
+        };
+        if let Some(mut record) = record.or_else(new_record) {
+            record.last_used = Some(now);
+            let used = Use {
+                record,
+                is_unrecorded,
+                is_saved: false,
+            };
+            uses.insert(certificate.fingerprint.clone(), used);
+        }
+    }
+
+    /// The certificates that were used on a day for which the tree may have no use yet.
+    #[must_use]
+    pub fn unsaved_uses(&self) -> Vec<(String, Use)> {
+        let uses = self.uses.lock();
+        let unsaved = uses.iter().filter(|(_, it)| !it.is_saved);
+        unsaved.map(|(id, it)| (id.clone(), it.clone())).collect()
+    }
+
+    /// Records that the tree has the result of [`Self::unsaved_uses`].
+    pub fn mark_saved(&self, saved: &[(String, Use)]) {
+        let mut uses = self.uses.lock();
+        for (id, _) in saved {
+            if let Some(it) = uses.get_mut(id) {
+                (it.is_saved, it.is_unrecorded) = (true, false);
             }
-        });
+        }
     }
 
     fn open_logins(&self) -> Vec<Arc<Login>> {
@@ -289,17 +341,18 @@ impl TrustStore {
     }
 
     /// Checks all open connections again, and returns those that must end. Call this regularly.
-    pub fn review_logins(&self, now: i64) -> Vec<(Arc<Login>, ClientRefusal)> {
-        let (registry, logins) = (self.registry(), self.open_logins());
-        self.record_uses(&logins, now);
+    pub fn review_logins(&self, tree: &Tree, now: i64) -> Vec<(Arc<Login>, ClientRefusal)> {
+        let registry = self.registry();
         let refuse = |login: Arc<Login>| {
-            let refusal = registry.check_client(&login.certificate).err()?;
+            self.record_use(tree, &registry, &login, now);
+            let refusal = self.check_login(tree, &login).err()?;
             login.is_revoked.store(true, Ordering::Relaxed);
             Some((login, refusal))
         };
-        logins.into_iter().filter_map(refuse).collect()
+        self.open_logins().into_iter().filter_map(refuse).collect()
     }
 
+    /// The report without the tree's certificates.
     #[must_use]
     pub fn report(&self) -> Report {
         let mut connections = BTreeMap::new();
@@ -312,133 +365,13 @@ impl TrustStore {
             stored_revision: self.stored_revision.load(Ordering::SeqCst),
             registry: Registry::clone(&self.registry()),
             connections,
-        }
-    }
-
-    /// The trusted CAs, each client's latest certificate, and older ones that are still in use.
-    #[must_use]
-    pub fn expirations(&self) -> Vec<Expiration> {
-        let Report {
-            registry,
-            connections,
-            ..
-        } = self.report();
-        let mut found = Vec::new();
-        for (_, ca) in registry.trusted_cas() {
-            let chain = ca
-                .certificates
-                .split_inclusive("-----END CERTIFICATE-----")
-                .flat_map(describe);
-            found.extend(chain.min_by_key(|it| it.valid.to).map(|it| Expiration {
-                what: format!("the ensemble's CA {} ({})", ca.generation, it.subject),
-                at: it.valid.to,
-                remedy:
-                    "replace it with `roo cert rotate begin` and `roo cert rotate finish`".into(),
-            }));
-        }
-        for mut certificates in registry.clients_by_subject().into_values() {
-            certificates.retain(|(_, it)| registry.refusal_of(it).is_none());
-            let last_used = certificates
+            last_used: self
+                .uses
+                .lock()
                 .iter()
-                .position(|(_, it)| it.last_used.is_some());
-            for (age, (id, client)) in certificates.into_iter().enumerate() {
-                let name = client.name();
-                let (what, remedy) = if age == 0 {
-                    (
-                        "certificate",
-                        format!(
-                            "run `roo cert renew` with its .pem file on a host, or `roo cert revoke '{name}'` if it isn't needed"
-                        ),
-                    )
-                } else if last_used == Some(age) || connections.contains_key(id) {
-                    ("old certificate", "it has been renewed, but the client must still get the new files and restart".into())
-                } else {
-                    continue;
-                };
-                let at =
-                    UNIX_EPOCH + Duration::from_millis(client.expires_at.try_into().unwrap_or(0));
-                found.push(Expiration {
-                    what: format!("the {what} of the client {name}"),
-                    at,
-                    remedy,
-                });
-            }
+                .filter_map(|(id, it)| Some((id.clone(), it.record.last_used?)))
+                .collect(),
+            next: None,
         }
-        found
-    }
-
-    /// What the operator still has to do.
-    #[must_use]
-    pub fn advice(&self) -> Vec<Advice> {
-        let (registry, mut found) = (self.registry(), Vec::new());
-        let mut add = |is_warning, problem: &str, remedy: &str| {
-            found.push(Advice {
-                is_warning,
-                problem: problem.into(),
-                remedy: remedy.into(),
-            });
-        };
-        if registry.saved_revision < registry.revision {
-            add(
-                true,
-                "there is no current copy of the CA and the revocations, which you need if all hosts are lost",
-                "run `roo cert save DIR` on a host, and keep that directory and a backup of the data elsewhere",
-            );
-        }
-        for id in registry.keyless_members() {
-            let remedy = if registry.is_adopted {
-                "run `roo join TOKEN --adopt zoo.cfg` on its host"
-            } else {
-                "upgrade and start it, or remove it"
-            };
-            add(
-                true,
-                &format!("server {id} has no recorded key yet, so others can pretend to be it"),
-                remedy,
-            );
-        }
-        if registry.trusted_cas().len() > 1 {
-            add(
-                true,
-                "the old CA is still trusted",
-                "renew the clients that `roo cert list` shows with it, and run `roo cert rotate finish`",
-            );
-        } else if registry.ca_without_records().is_some() {
-            add(
-                true,
-                "the CA is older than the list of credentials, so all its certificates are accepted",
-                ROTATE,
-            );
-        }
-        for host in registry.former_key_holders(registry.ca_generation()) {
-            let problem = format!(
-                "the former server {} ({}) has the CA's key, so it could pose as a server to clients",
-                host.id,
-                host.name()
-            );
-            add(
-                false,
-                &problem,
-                &format!("unless its disk was erased, {ROTATE}"),
-            );
-        }
-        for (_, host) in registry
-            .trusted_hosts()
-            .filter(|(_, it)| it.member_in.is_none())
-        {
-            let problem = format!(
-                "{} has the ensemble's credentials, but hasn't finished joining",
-                host.name()
-            );
-            add(
-                true,
-                &problem,
-                &format!(
-                    "run `roo join` there again, or `roo cert revoke server.{}`",
-                    host.id
-                ),
-            );
-        }
-        found
     }
 }

@@ -412,5 +412,7 @@ export default {
     '四字命令会暴露会话和路径（请精简 4lw.commands.whitelist）',
   'session passwords can be guessed (remove secretSessionPasswords)':
     '会话密码可被猜出（请删除 secretSessionPasswords）',
+  'cannot record a new certificate on this host, so a restore of older data would lose it':
+    '无法在本主机上记录新证书，因此恢复较旧的数据会丢失该证书',
   'the certificate of the client {text}': '客户端 {text} 的证书',
 };

@@ -81,7 +81,11 @@ impl ServerWithHttp {
             (backend, tunnels)
         })?;
         Ok(Self {
-            credentials: crate::credentials::start(backend.clone()).map_err(PortError::from)?,
+            credentials: crate::credentials::start(
+                Arc::clone(&backend.admin),
+                Arc::clone(&backend.gateway),
+            )
+            .map_err(PortError::from)?,
             server,
             backend,
             http,

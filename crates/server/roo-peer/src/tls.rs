@@ -118,7 +118,7 @@ impl PeerTls {
     /// Whether one of the selected members has no TLS yet, because `roo join --adopt` hasn't run there.
     fn awaits_adoption(&self, select: impl Fn(i64) -> bool) -> bool {
         let registry = self.trust.as_ref().map(|it| it.registry());
-        registry.is_some_and(|it| it.is_adopted && it.keyless_members().any(select))
+        registry.is_some_and(|it| it.keyless_members().any(select))
     }
 
     /// Encrypts a connection to a member, unless this server dials without TLS.
@@ -300,7 +300,7 @@ pub(crate) fn outbound_refusal(to: ServerId, endpoint: &str, error: &rustls::Err
             RefusalReason::NoTls,
             format!(
                 "{callee} does not accept TLS: set portUnification=true there, with its \
-                 certificates, before sslQuorum=true here"
+                 certificates, before sslQuorum=true here. If it was adopted, its zoo.cfg has lost pki.dir"
             ),
         ),
         rustls::Error::AlertReceived(alert) => (
@@ -319,13 +319,15 @@ pub(crate) fn outbound_refusal(to: ServerId, endpoint: &str, error: &rustls::Err
 pub(crate) fn key_refusal_text(to: ServerId, endpoint: &str, used_tls: bool) -> String {
     if !used_tls {
         return format!(
-            "server {} at {endpoint} has been adopted, so this server will connect with TLS",
+            "server {} at {endpoint} has been adopted, so this server will connect with TLS. If this server \
+             was adopted, too, check that its zoo.cfg still has pki.dir",
             to.0
         );
     }
     format!(
         "server {} at {endpoint} refuses this server, which was removed from the ensemble or isn't known \
-         there. To join again, stop it, move its directory aside, and run `roo join` with a new token",
+         there, or whose zoo.cfg has lost pki.dir. To join again, stop it, move its directory aside, and run \
+         `roo join` with a new token",
         to.0
     )
 }
@@ -377,7 +379,8 @@ fn plaintext_refusal(from: SocketAddr) -> Refusal {
 pub(crate) fn requires_tls(to: ServerId, endpoint: &str) -> Refusal {
     let text = format!(
         "server {} at {endpoint} only accepts TLS: set sslQuorum=true on this server, or \
-             portUnification=true there until all servers have it",
+             portUnification=true there until all servers have it. If this server was adopted, check that \
+             its zoo.cfg still has pki.dir",
         to.0
     );
     Refusal::new(RefusalReason::NoTls, text)

@@ -215,6 +215,7 @@ impl BoundServer {
         let shared = Arc::new(Shared {
             config: Arc::new(Mutex::new(Arc::clone(&config))),
             admin_token: data::create_admin_token(&config, disk.as_ref()),
+            registry_expirations: Mutex::default(),
             disk,
             dir: Arc::new(dir),
             state: Arc::new(AppliedState::new(loaded.state)),

@@ -116,6 +116,7 @@ pub struct Shared {
     pub(crate) inbox: Arc<Inbox>,
     pub memory: Memory,
     pub clock: Clock,
+    pub(crate) registry_expirations: Mutex<credentials::ExpirationCache>,
     pub stats: Arc<ServerStats>,
     pub(crate) audit_log: Option<Arc<AuditLog>>,
     /// The continuous backup, if there is one.

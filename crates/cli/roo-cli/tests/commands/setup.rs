@@ -196,8 +196,8 @@ fn bad_tokens_and_false_servers_leave_nothing_behind() {
         "token create",
         "cert list",
         "cert revoke app",
-        "get /zookeeper/config/credentials",
-        "delete /zookeeper/config/join",
+        "get /zookeeper/config/private/registry",
+        "delete /zookeeper/config/private/tokens",
         "member remove 1",
         "session list",
     ] {
@@ -296,6 +296,10 @@ fn the_names_of_servers_and_of_the_superuser_stay_apart() {
     a.run("init --host=operator")
         .refused(2, "the superuser's name");
     let _server = a.init();
+    for name in ["CN=operator", "operator@elsewhere"] {
+        a.run(&format!("cert client {name}"))
+            .refused(2, "--operator");
+    }
     for host in ["127.0.0.1", "localhost"] {
         a.run(&format!("cert client {host}"))
             .refused(2, "impersonate the server");

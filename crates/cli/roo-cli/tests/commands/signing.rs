@@ -81,11 +81,10 @@ fn a_genuine_certificate_is_not_renewed_in_another_file() {
 }
 
 #[test]
-fn the_operator_and_renamed_files_are_only_renewed_by_name() {
+fn renamed_files_are_only_renewed_by_name() {
     let pki = Pki::new();
     fs::rename(pki.path("server-zk1.pem"), pki.path("server.pem")).unwrap();
     for (line, why) in [
-        ("client-app.pem client-operator.pem", "--as-client operator"),
         ("server.pem", "add --as-server"),
         ("server.pem --as-server zk2", "not to the server zk2"),
         ("server.pem --as-client zk1", "not to the client zk1"),
@@ -94,7 +93,6 @@ fn the_operator_and_renamed_files_are_only_renewed_by_name() {
     }
     for (line, identity) in [
         ("client-app.pem", "client x509:CN=app;"),
-        ("client-operator.pem --as-client operator", "CN=operator;"),
         ("server.pem --as-server zk1", "CN=zk1 (zk1, 10.0.0.1);"),
     ] {
         assert_contains(&pki.run(&format!("renew {line}")).out, identity);
@@ -147,15 +145,13 @@ fn root_gives_a_key_only_to_the_owner_of_the_old_one() {
 }
 
 #[test]
-fn a_name_cannot_smuggle_in_the_superuser_or_a_server() {
+fn a_name_cannot_smuggle_in_another_client_or_a_server() {
     let pki = Pki::new();
     for (words, why) in [
-        (["client", "cn = operator"], "is the superuser"),
-        (["client", "CN=operator\u{a0}"], "is the superuser"),
         (["client", "operator\u{a0}"], "surrounding spaces"),
         (["client", "a\nb"], "control characters"),
         (["client", ""], "is empty"),
-        (["server", "operator"], "is the superuser"),
+        (["server", "operator"], "share the name operator"),
         (["server", "CN=operator"], "isn't a host name"),
         (["client", "ZK1."], "share the name zk1"),
         (["client", "CN=10.0.0.1,OU=ops"], "share the name 10.0.0.1"),

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use roo_credentials::host_dir::{OPERATOR_NAME, OPERATOR_SUBJECT, SERVER};
+use roo_credentials::host_dir::{OPERATOR_NAME, SERVER};
 use roo_shell::failure::Failure;
 use roo_tls::{Description, describe, hosts_overlap};
 
@@ -58,10 +58,7 @@ pub(super) fn admit(dir: &Path, name: &str, new: &Description) -> Result<PathBuf
         )
     );
     // Servers can log in as clients, too.
-    let is_reserved = match signing_host(dir) {
-        Some(_) => short.split('@').next() == Some(OPERATOR_NAME),
-        None => new.subject == OPERATOR_SUBJECT && (name != OPERATOR_NAME || new.is_for_servers),
-    };
+    let is_reserved = signing_host(dir).is_some() && short.split('@').next() == Some(OPERATOR_NAME);
     ensure!(
         !is_reserved,
         refuse(&format!(

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
+use roo_credentials::change::{Change, short_id};
 use roo_credentials::host_dir::{HOST_KEY, HostDir, SAVED_SETTINGS};
 use roo_credentials::registry::{Client, ClientRefusal, Host, Registry, millis};
 use roo_credentials::trust_store::{REPORT_COMMAND, Report};
@@ -13,7 +14,6 @@ use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_shell::terminal;
-use roo_status::probe::parse_list;
 use roo_units::count;
 use serde::Serialize;
 use serde_json::json;
@@ -21,9 +21,6 @@ use serde_json::json;
 use super::{create_dir, now};
 use crate::administration::link::EnsembleLinks;
 use crate::registry;
-
-/// How many digits of a fingerprint are shown.
-const ID_LENGTH: usize = 8;
 
 /// A line of `roo cert list`. Times are as in RFC 3339.
 #[derive(Serialize)]
@@ -38,16 +35,20 @@ struct Row<'a> {
     state: &'static str,
 }
 
-/// The combined reports of all servers that respond. Says which ones don't.
+/// Adds the reports of all servers that respond to `registry`. Says which ones don't.
 ///
 /// Waits until each has stored the latest revision in its directory, where no restore can undo it.
-pub(super) async fn survey(connect: &ConnectArguments) -> Result<Report, Failure> {
-    let registry = connect.with_client(registry::read).await?;
+pub(super) async fn survey(
+    connect: &ConnectArguments,
+    registry: Registry,
+) -> Result<Report, Failure> {
     let stored_revision = registry.revision;
     let mut all = Report {
         registry,
         connections: [].into(),
         stored_revision,
+        last_used: [].into(),
+        next: None,
     };
     let servers = EnsembleLinks::open(connect).await?;
     let requests = servers.links.iter().map(async |link| {
@@ -65,6 +66,8 @@ pub(super) async fn survey(connect: &ConnectArguments) -> Result<Report, Failure
     let (reports, refused) = servers.partition(join_all(requests).await)?;
     for (_, report) in reports {
         all.registry.merge(&report.registry);
+        all.last_used = report.last_used;
+        all.add_clients(report.registry.clients);
         for (id, connections) in report.connections {
             *all.connections.entry(id).or_default() += connections;
         }
@@ -73,10 +76,6 @@ pub(super) async fn survey(connect: &ConnectArguments) -> Result<Report, Failure
         terminal::print_stderr(format_args!("roo: {missing}"));
     }
     Ok(all)
-}
-
-fn short_id(fingerprint: &str) -> &str {
-    fingerprint.get(..ID_LENGTH).unwrap_or(fingerprint)
 }
 
 fn host_row<'a>((key, host): (&'a String, &Host)) -> Row<'a> {
@@ -122,7 +121,7 @@ fn client_row<'a>(report: &Report, id: &'a str, client: &Client, is_latest: bool
 }
 
 pub(super) fn list(connect: &ConnectArguments, out: &mut Output) -> Result<(), Failure> {
-    let report = connect::block_on(survey(connect))?;
+    let report = connect::block_on(survey(connect, connect.run(registry::read_all)?))?;
     let mut hosts = Vec::from_iter(&report.registry.hosts);
     hosts.sort_by_key(|(_, it)| it.id);
     let mut rows = Vec::from_iter(hosts.into_iter().map(host_row));
@@ -164,80 +163,17 @@ pub(super) fn list(connect: &ConnectArguments, out: &mut Output) -> Result<(), F
     )
 }
 
-/// Revokes what `name` stands for, and returns what to tell the operator.
-fn revoke_in(registry: &mut Registry, name: &str, members: &[i64]) -> Result<String, Failure> {
-    let is_named =
-        |(id, it): &(&String, &mut Client)| [it.name(), &it.subject, short_id(id)].contains(&name);
-    let (mut found, mut is_operator) = (0_usize, false);
-    for (_, client) in registry.clients.iter_mut().filter(is_named) {
-        client.is_revoked = true;
-        is_operator |= client.is_operator;
-        found += 1;
-    }
-    if found > 0 {
-        registry.next_revision();
-        let more = if is_operator {
-            ", and all join tokens. Check `roo cert list` for entries that you don't know"
-        } else {
-            ""
-        };
-        return Ok(format!("revoked {}{more}", count(found, "certificate")));
-    }
-    let is_named = |(key, it): &(&String, &Host)| {
-        [it.name(), short_id(key), &format!("server.{}", it.id)].contains(&name)
-    };
-    let host = registry.trusted_hosts().find(is_named).map(|(_, it)| it.id);
-    if let Some(id) = host {
-        if members.contains(&id) {
-            return Err(Failure::failed(format!(
-                "{name} is a member; `roo member remove {id}` removes and revokes it"
-            )));
-        }
-        registry.revoke_hosts(|it| it.id == id);
-        return Ok("revoked this host, and all join tokens".into());
-    }
-    if registry.hosts.iter().any(|it| is_named(&it)) {
-        return Ok("this host was already revoked".into());
-    }
-    let ca = registry.ca_without_records();
-    let ca = ca.ok_or_else(|| {
-        Failure::failed(format!(
-            "there is no certificate for {name}; see `roo cert list`"
-        ))
-    })?;
-    let subject = if name.contains('=') {
-        name.to_owned()
-    } else {
-        format!("CN={name}")
-    };
-    let client = Client {
-        subject,
-        ca_generation: ca.generation,
-        is_revoked: true,
-        ..Client::default()
-    };
-    registry.clients.insert(roo_credentials::hash(name), client);
-    registry.next_revision();
-    Ok("no client has used this name yet, so check its spelling; its older certificates are now refused".into())
-}
-
 pub(super) fn revoke(
     name: &str,
     connect: &ConnectArguments,
     out: &mut Output,
 ) -> Result<(), Failure> {
     connect.run(async |client| {
-        let ensemble =
-            parse_list(&String::from_utf8_lossy(&client.config().await?.data)).unwrap_or_default();
-        let (members, mut text) = (
-            Vec::from_iter(ensemble.members.keys().map(|it| it.0)),
-            String::new(),
-        );
-        registry::update(client, |it| {
-            revoke_in(it, name, &members).map(|outcome| text = outcome)
-        })
-        .await?;
-        if let Err(failure) = survey(connect).await {
+        let text = registry::change(client, &Change::Revoke { name: name.into() })
+            .await?
+            .text;
+        // An operator who has revoked herself can't ask any more.
+        if let Err(failure) = async { survey(connect, registry::read(client).await?).await }.await {
             terminal::print_stderr(format_args!(
                 "roo: cannot confirm the revocation on each server: {failure}"
             ));
@@ -256,7 +192,7 @@ pub(super) fn save(host: &HostDir, target: &Path, out: &mut Output) -> Result<()
         HostDir(target.into()),
         target.display(),
     );
-    let registry = connect.run(registry::read)?;
+    let registry = connect.run(registry::read_all)?;
     create_dir(target)?;
     // The files get the directory's owner, and anybody can create a directory in a place such as /tmp.
     ensure!(
@@ -287,11 +223,8 @@ pub(super) fn save(host: &HostDir, target: &Path, out: &mut Output) -> Result<()
             .await?)
     })?;
     copy.write(SAVED_SETTINGS, &settings.json)?;
-    let mark = |current: &mut Registry| {
-        current.saved_revision = current.saved_revision.max(registry.revision);
-        Ok(())
-    };
-    connect.run(async |client| registry::update(client, mark).await)?;
+    let revision = registry.revision;
+    connect.run(async |client| registry::change(client, &Change::MarkSaved { revision }).await)?;
     let text = format!(
         "Saved the CA's key, the list of credentials and the settings in the directory {name}. \
          Keep it secret, and don't store it on the ensemble's hosts.\n\

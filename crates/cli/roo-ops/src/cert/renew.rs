@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use roo_credentials::host_dir::OPERATOR_SUBJECT;
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_shell::terminal;
@@ -158,7 +157,7 @@ fn check_requested(
     );
     // A pattern such as client-*.pem also matches a file that somebody has planted.
     ensure!(
-        !is_operator && found.subject != OPERATOR_SUBJECT,
+        !is_operator,
         "it belongs to a superuser; if you expected that, renew it on its own with --as-{found_kind} {}",
         found.common_name.as_ref().unwrap_or(&found.subject)
     );

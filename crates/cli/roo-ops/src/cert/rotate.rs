@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
+use roo_credentials::change::Change;
 use roo_credentials::host_dir::{CA, HOST_KEY, HostDir};
 use roo_credentials::random_text;
 use roo_credentials::registry::{Client, Registry, millis};
@@ -125,8 +126,8 @@ fn servers_behind(registry: &Registry) -> Vec<String> {
     behind.map(|it| it.id.to_string()).collect()
 }
 
-/// Adds a CA, unless a rotation has begun whose new CA is still good.
-fn add_ca(registry: &mut Registry, host: &HostDir, dir: Option<&Path>) -> Result<()> {
+/// Prepares a new CA, unless a rotation has begun whose new CA is still good.
+fn new_ca(mut registry: Registry, host: &HostDir, dir: Option<&Path>) -> Result<Option<Change>> {
     ensure!(
         registry.keyless_members().next().is_none(),
         "not all servers have a recorded key yet; see `roo doctor`"
@@ -144,7 +145,7 @@ fn add_ca(registry: &mut Registry, host: &HostDir, dir: Option<&Path>) -> Result
             .next()
             .is_none()
     {
-        return Ok(());
+        return Ok(None);
     }
     ensure!(
         !registry.cas.contains_key(&new_id),
@@ -152,7 +153,11 @@ fn add_ca(registry: &mut Registry, host: &HostDir, dir: Option<&Path>) -> Result
     );
     registry.add_ca(authority.certificate(), false, &host.read_key(HOST_KEY)?)?;
     // The key must be durable before the ensemble knows the CA.
-    Ok(host.write_ca_keys(registry, &[authority.key()])?)
+    host.write_ca_keys(&registry, &[authority.key()])?;
+    Ok(registry
+        .cas
+        .remove_entry(&new_id)
+        .map(|(id, ca)| Change::AddCa { id, ca }))
 }
 
 async fn begin(
@@ -160,7 +165,10 @@ async fn begin(
     host: &HostDir,
     dir: Option<&Path>,
 ) -> Result<(Registry, String), Failure> {
-    let mut registry = registry::update(client, |it| Ok(add_ca(it, host, dir)?)).await?;
+    let mut registry = registry::read(client).await?;
+    if let Some(change) = new_ca(registry.clone(), host, dir)? {
+        registry::change(client, &change).await?;
+    }
     roo_shell::terminal::print_stderr("waiting for up to 30 s until all servers have the new CA");
     let distributed = registry::poll(async || {
         registry = registry::read(client).await?;
@@ -239,7 +247,7 @@ async fn finish(
     host: &HostDir,
     force: bool,
 ) -> Result<(Registry, String), Failure> {
-    let report = survey(connect).await?;
+    let report = survey(connect, connect.with_client(registry::read_all).await?).await?;
     let [_, .., latest] = report.registry.trusted_cas()[..] else {
         return Ok((
             report.registry.clone(),
@@ -252,13 +260,12 @@ async fn finish(
         check_ready(&report)?;
     }
     let generation = latest.1.generation;
-    let retire = |it: &mut Registry| {
-        it.retire_cas_before(generation);
-        Ok(())
-    };
-    let registry = connect
-        .with_client(async |client| registry::update(client, retire).await)
+    let retire = Change::RetireCas { before: generation };
+    connect
+        .with_client(async |client| registry::change(client, &retire).await)
         .await?;
+    let mut registry = report.registry.clone().shared();
+    registry.retire_cas_before(generation);
     // The next command needs this host's new files.
     let probe = ConnectArguments {
         connect_timeout: Some(crate::servers::REPLY_TIMEOUT),
@@ -269,7 +276,7 @@ async fn finish(
         Ok((is_written && probe.with_client(async |_| Ok(())).await.is_ok()).then_some(()))
     })
     .await?;
-    survey(connect).await?;
+    survey(connect, connect.with_client(registry::read).await?).await?;
     let text = format!(
 "Only CA {generation} is trusted now. Run `roo cert save DIR` to save it.
 Clients trust the old CA until their next renewal. If its key was stolen, renew them once more now."

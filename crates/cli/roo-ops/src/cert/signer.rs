@@ -6,8 +6,9 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use roo_credentials::change::Change;
 use roo_credentials::host_dir::{CA, CA_KEY, HOST_KEY, HostDir, REGISTRY};
-use roo_credentials::registry::{MAX_CLIENTS, Registry};
+use roo_credentials::registry::{Client, Registry, millis};
 use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::Failure;
 use roo_tls::pki::{Authority, Verified};
@@ -33,6 +34,12 @@ pub(super) fn signing_host(dir: &Path) -> Option<HostDir> {
         .cas
         .contains_key(&describe(&own).ok()?.key_id)
         .then_some(host)
+}
+
+/// The ensemble's registry, with its record of a certificate if it has one.
+pub(super) fn with_record(host: &HostDir, certificate: &Description) -> Result<Registry, Failure> {
+    let read = async |client: &_| registry::read_with(client, &certificate.fingerprint).await;
+    ConnectArguments::for_operator(host).run(read)
 }
 
 /// Reads the two files of a CA.
@@ -93,7 +100,7 @@ impl Signer {
     /// Checks a key store that is to be renewed. Also returns whether it's an operator's.
     pub(super) fn verify(&self, key_store: &str) -> Result<(Verified, bool)> {
         let mut verified = self.authority.verify(key_store);
-        let Some((_, registry)) = &self.ensemble else {
+        let Some((host, registry)) = &self.ensemble else {
             return Ok((verified?, false));
         };
         for ca in registry.cas.values() {
@@ -107,7 +114,7 @@ impl Signer {
             !old.is_for_servers && !registry.hosts.contains_key(&old.key_id),
             "it belongs to a host, and hosts renew their own certificates"
         );
-        let is_operator = registry.check_client(old)?;
+        let is_operator = with_record(host, old)?.check_client(old, None)?;
         Ok((verified, is_operator))
     }
 
@@ -121,25 +128,14 @@ impl Signer {
         let Some((host, signed_in)) = &self.ensemble else {
             return Ok(());
         };
-        let key = host.read_key(HOST_KEY)?;
-        let add = |registry: &mut Registry| {
-            if let Some(Err(refusal)) = old.map(|it| registry.check_client(it)) {
-                return Err(Failure::failed(format!(
-                    "cannot renew {}: {refusal}",
-                    new.subject
-                )));
-            }
-            if registry.clients.len() >= MAX_CLIENTS {
-                return Err(Failure::failed(format!(
-                    "the ensemble has {MAX_CLIENTS} certificates, which is the limit; replacing the CA removes those of the old one"
-                )));
-            }
-            registry
-                .add_client(new, signed_in.ca_generation(), is_operator, &key)
-                .map_err(|error| Failure::failed(format!("cannot record {}: {error}", new.subject)))
+        let (key, now) = (host.read_key(HOST_KEY)?, millis(super::now()));
+        let change = Change::AddClient {
+            id: new.fingerprint.clone(),
+            client: Client::new(new, (signed_in.ca_generation(), is_operator), &key, now)?,
+            renews: old.map(|it| it.fingerprint.clone()),
         };
         ConnectArguments::for_operator(host)
-            .run(async |client| registry::update(client, add).await)?;
+            .run(async |client| registry::change(client, &change).await)?;
         Ok(())
     }
 }

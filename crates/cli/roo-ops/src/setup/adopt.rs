@@ -13,7 +13,7 @@ use std::os::unix::fs::{MetadataExt as _, chown, fchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use roo_client::Reconfig;
 use roo_config::dynamic::without_keys;
 use roo_credentials::host_dir::{CONFIG, HostDir};
@@ -61,6 +61,24 @@ pub(super) fn link_config(dir: &HostDir, file: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Adds the lines to an adopted server's `zoo.cfg` again if a tool has put the old file back, and then fails
+/// with what to do. Without a leader, that server can't be asked to restart.
+pub(super) fn restore_lines(host: &mut HostArguments) -> Result<()> {
+    let file = host.dir().config_path();
+    let is_own = |it: &PathBuf| fs::canonicalize(it).is_ok_and(|it| it == file);
+    if host.adopt.as_ref().is_some_and(is_own) && read_config(&file)?.pki.dir.is_none() {
+        if let Some(adoption) = Adoption::read(host)? {
+            adoption.write_config(host)?;
+        }
+        bail!(
+            "{} had lost pki.dir, so the other servers refuse this one. It has the lines again: restart this \
+             server as usual",
+            file.display()
+        );
+    }
+    Ok(())
+}
+
 /// Fails if a parent of `dir` is private to another user than the server's.
 fn check_reachable(dir: &Path, user: u32) -> Result<(), Failure> {
     let is_closed = |it: &&Path| {
@@ -80,6 +98,20 @@ fn check_reachable(dir: &Path, user: u32) -> Result<(), Failure> {
 impl Adoption {
     /// With `--adopt`, checks the server and its ensemble, and adds the server's address and ports to `host`.
     pub(super) fn examine(host: &mut HostArguments, is_first: bool) -> Result<Option<Self>> {
+        let Some(mut adoption) = Self::read(host)? else {
+            return Ok(None);
+        };
+        let connect = plain_client(adoption.plain_address);
+        if let Some(ensemble) =
+            connect::block_on(check_running(&connect, &adoption.file, is_first))?
+        {
+            adoption.members = ensemble.members.keys().map(|it| it.0).collect();
+        }
+        Ok(Some(adoption))
+    }
+
+    /// The part of [`Self::examine`] that only needs the files.
+    fn read(host: &mut HostArguments) -> Result<Option<Self>> {
         let Some(file) = &host.adopt else {
             return Ok(None);
         };
@@ -98,7 +130,7 @@ impl Adoption {
         );
         ensure!(
             !config.skip_acl,
-            refuse("ACLs protect the list of credentials, so remove skipACL first")
+            refuse("every client would be a superuser, so remove skipACL first")
         );
         ensure!(
             config.admin_requests,
@@ -121,15 +153,7 @@ impl Adoption {
         }
         NamedTempFile::new_in(file.parent().unwrap_or(&file))
             .with_context(|| format!("cannot change {}; use sudo", file.display()))?;
-        let ensemble =
-            connect::block_on(check_running(&plain_client(plain_address), &file, is_first))?;
-        let members = ensemble
-            .as_ref()
-            .unwrap_or(&member.ensemble)
-            .members
-            .keys()
-            .map(|it| it.0)
-            .collect();
+        let members = member.ensemble.members.keys().map(|it| it.0).collect();
         let owner = roo_store::data_dir::owner(&config.data_dir);
         owner.map_or(Ok(()), |(user, _)| check_reachable(&host.dir().0, user))?;
         Ok(Some(Self {
@@ -157,7 +181,9 @@ impl Adoption {
         }
         let config = read_config(&self.file)?;
         // With `pki.dir`, the server looks for this file in that directory instead of `dataDir`.
-        if let Ok(members) = fs::read_to_string(config.data_dir.join(FALLBACK_FILE)) {
+        if let Ok(members) = fs::read_to_string(config.data_dir.join(FALLBACK_FILE))
+            && !dir.is_complete()
+        {
             dir.write(FALLBACK_FILE, &members)?;
         }
         if !config.allows_word("peer") {
@@ -239,7 +265,7 @@ pub(super) async fn complete(
     client: &roo_client::Client,
     mut ensemble: Ensemble,
 ) -> Result<Vec<String>, Failure> {
-    let registry = registry::update(client, |_| Ok(())).await?;
+    let registry = registry::read(client).await?;
     let remaining = Vec::from_iter(registry.keyless_members().map(|id| id.to_string()));
     if remaining.is_empty() && ensemble.members.values().any(|it| it.client.is_some()) {
         for member in ensemble.members.values_mut() {

@@ -13,7 +13,7 @@ use roo_config::parse::Settings;
 use roo_credentials::host_dir::{CONFIG, HostDir, REGISTRY, SAVED_SETTINGS};
 use roo_credentials::join::{Grant, SharedSettings};
 use roo_credentials::random_text;
-use roo_credentials::registry::{REGISTRY_PATH, Registry};
+use roo_credentials::registry::{Registry, nodes};
 use roo_history::replay::Replay;
 use roo_shell::failure::Failure;
 use roo_shell::terminal;
@@ -54,8 +54,7 @@ pub(super) struct OriginArguments {
 }
 
 fn registry_in(replay: &Replay) -> Option<Registry> {
-    let tree = &replay.state.tree;
-    serde_json::from_slice(tree.data(tree.find(REGISTRY_PATH)?)?).ok()
+    nodes::read_all(&replay.state.tree)
 }
 
 /// The settings in a directory from `roo cert save`, or in a copy of a host's.
@@ -83,10 +82,12 @@ fn combine(copies: Vec<Registry>) -> Result<Registry> {
     // With a new id, nothing that the lost hosts still do can get into the registry.
     registry.id = random_text()?;
     for copy in copies {
-        registry.merge(&Registry {
+        let copy = Registry {
             id: registry.id.clone(),
             ..copy
-        });
+        };
+        registry.merge(&copy);
+        registry.add_clients(copy.clients);
     }
     registry.earlier_members.clear();
     registry.revoke_hosts(|_| true);

@@ -1,7 +1,7 @@
 //! `roo token`: creates, lists and revokes the tokens for `roo join`.
 //!
 //! A token is a secret that lets a limited number of hosts join the ensemble until it expires. The
-//! ensemble keeps the hashes of its tokens in a znode.
+//! ensemble keeps the hashes of its tokens in its tree.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,20 +9,22 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
-use roo_client::{Acl, Client, ErrorKind, NodeKind, Version};
+use roo_client::Client;
+use roo_credentials::change::Change;
 use roo_credentials::host_dir::{CONFIG, HostDir};
-use roo_credentials::join::{TOKENS_PATH, Token, Tokens};
-use roo_credentials::random_text;
+use roo_credentials::join::{Token, Tokens};
+use roo_credentials::trust_store::REPORT_COMMAND;
+use roo_credentials::{hash, random_text};
 use roo_proto::ensemble::{host_and_port, is_wildcard};
 use roo_proto::ids::ServerId;
 use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Failure, Result};
+use roo_shell::failure::Result;
 use roo_shell::output::Output;
 use roo_status::probe::parse_list;
 use roo_units::{count, parse_duration};
 use serde_json::json;
 
-use crate::registry::{self, explain};
+use crate::registry;
 
 /// Arguments of `roo token`.
 #[derive(Args, Debug)]
@@ -86,7 +88,8 @@ pub fn run(
             connect::block_on(create(&connect.merge(global_options), &options, out))
         }
         Command::List(connect) => connect.merge(global_options).run(async |client| {
-            let tokens = read(client).await?.0.tokens;
+            let Tokens { tokens, .. } =
+                registry::ask(client, REPORT_COMMAND, &[("tokens", "true")]).await?;
             let rows = tokens.iter().map(|(id, it)| {
                 (
                     id,
@@ -104,9 +107,7 @@ pub fn run(
             )
         }),
         Command::Revoke { id, connect } => connect.merge(global_options).run(async |client| {
-            let missing =
-                || Failure::failed(format!("there is no token {id}; see `roo token list`"));
-            update(client, |it| it.tokens.remove(&id).ok_or_else(missing)).await?;
+            registry::change(client, &Change::RevokeToken { id }).await?;
             out.result(format_args!("token {id}: revoked"), &json!({ "id": id }))
         }),
     }
@@ -144,10 +145,12 @@ async fn issue(client: &Client, uses: u8, expires_at: i64) -> Result<(Token, boo
         })
         .unzip();
     let secret = random_text().context("cannot create a token")?;
-    let id = update(client, |it| {
-        Ok(it.add(&registry, &secret, uses.into(), expires_at))
-    })
-    .await?;
+    let add = Change::AddToken {
+        secret_hash: hash(&secret),
+        uses,
+        expires_at,
+    };
+    let id = registry::change(client, &add).await?.token;
     Ok((
         Token {
             id,
@@ -155,7 +158,7 @@ async fn issue(client: &Client, uses: u8, expires_at: i64) -> Result<(Token, boo
             keys,
             servers,
         },
-        registry.is_adopted && registry.keyless_members().next().is_some(),
+        registry.keyless_members().next().is_some(),
     ))
 }
 
@@ -196,39 +199,4 @@ pub(super) async fn create(
         ),
         &json!({ "id": token.id, "token": shown, "expires": expires, "uses": options.uses }),
     )
-}
-
-/// The valid tokens, and their node's version if that exists.
-async fn read(client: &Client) -> Result<(Tokens, Option<i32>)> {
-    let registry = registry::read(client).await?;
-    let node = match client.get(TOKENS_PATH).await {
-        Err(error) if *error.kind() == ErrorKind::NoNode => return Ok((Tokens::default(), None)),
-        node => node.map_err(explain)?,
-    };
-    let mut tokens: Tokens = serde_json::from_slice(&node.data).unwrap_or_default();
-    tokens.prune(&registry, Timestamp::now().as_millisecond());
-    Ok((tokens, Some(node.stat.version)))
-}
-
-async fn update<T>(client: &Client, change: impl Fn(&mut Tokens) -> Result<T>) -> Result<T> {
-    loop {
-        let (mut tokens, version) = read(client).await?;
-        let (result, data) = (change(&mut tokens)?, json!(tokens).to_string());
-        let options = roo_client::CreateOptions::new(
-            NodeKind::Persistent,
-            vec![Acl::new(0, "world", "anyone")],
-        );
-        let written = match version {
-            Some(version) => client
-                .set(TOKENS_PATH, data, Version::Exactly(version))
-                .await
-                .map(drop),
-            None => client.create(TOKENS_PATH, data, options).await.map(drop),
-        };
-        match written {
-            Err(error) if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NodeExists) => {
-            }
-            written => return written.map(|()| result).map_err(explain),
-        }
-    }
 }

@@ -95,7 +95,7 @@ impl Preparer<'_> {
     /// `State::granted_cost`. Otherwise its long names or ACLs could fill the server.
     // Compat: C-134 in differences.md: Apache ZooKeeper grows until it runs out of memory.
     fn reserve(&mut self, path: &str, bytes: u64, limit: u64) -> CheckResult<()> {
-        if bytes == 0 {
+        if bytes == 0 || roo_proto::path::is_private(path) {
             return Ok(());
         }
         let (tree, max) = (&self.state.tree, self.rules.max_tree_bytes);

@@ -132,9 +132,11 @@ impl Tree {
     /// loading, before any other change.
     pub(crate) fn finish_loading(&mut self, mut unindexed: UnindexedNodes) {
         self.index_all(&mut unindexed);
+        // A path that occurs twice may have changed its slot.
+        self.private = self.find(roo_proto::path::PRIVATE);
         let slots = ROOT.0 + 1..self.slots();
         for slot in slots.clone() {
-            if self.is_live(slot) {
+            if self.is_live(slot) && self.private != Some(NodeId(slot)) {
                 self.link(NodeId(slot));
             }
         }

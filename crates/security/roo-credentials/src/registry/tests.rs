@@ -1,10 +1,14 @@
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use proptest::prelude::*;
 use roo_tls::pki::{Authority, Validity, endorsed_keys};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
+use super::nodes::Nodes;
 use super::*;
+use crate::join::Tokens;
 
 fn day(number: u32) -> SystemTime {
     UNIX_EPOCH + Duration::from_hours(24) * (20_000 + number)
@@ -27,6 +31,10 @@ fn sign(ca: &Authority, name: &str, from_day: u32) -> Description {
     .unwrap()
 }
 
+fn record(certificate: &Description, is_operator: bool, signer: &HostKey) -> Client {
+    Client::new(certificate, (1, is_operator), signer, 0).unwrap()
+}
+
 fn join(registry: &mut Registry, id: i64, endorser: Option<&HostKey>) -> HostKey {
     let (key, host) = (
         HostKey::generate().unwrap(),
@@ -43,7 +51,7 @@ fn join(registry: &mut Registry, id: i64, endorser: Option<&HostKey>) -> HostKey
 
 /// What another server learns in a handshake with the owner of `key`.
 fn present(key: &HostKey, endorsements: &str) -> Vec<String> {
-    let chain = key.endorse(&key.public_key()).unwrap() + endorsements;
+    let chain = key.endorse(&key.public_key()).unwrap().repeat(2) + endorsements;
     endorsed_keys(&Vec::from_iter(
         CertificateDer::pem_slice_iter(chain.as_bytes()).flatten(),
     ))
@@ -65,26 +73,17 @@ fn members(version: i64, ids: &[i64]) -> Ensemble {
 fn an_older_copy_undoes_no_revocation() {
     let (mut new, ca, host) = with_ca();
     let app = sign(&ca, "app", 0);
-    new.add_client(&app, 1, false, &host).unwrap();
+    let recorded = Clients::from([(app.fingerprint.clone(), record(&app, false, &host))]);
     let mut old = new.clone();
-    new.clients.get_mut(&app.fingerprint).unwrap().is_revoked = true;
+    new.revoke("app", &recorded, &[]).unwrap();
     new.revoke_hosts(|_| true);
     assert_ne!(new.token_key(), old.token_key());
 
-    let mut decoys = new.clone();
-    for serial in 1..5 {
-        let decoy = Client {
-            serial,
-            valid_from: i64::MAX,
-            ..new.clients[&app.fingerprint].clone()
-        };
-        decoys.clients.insert(serial.to_string(), decoy);
-    }
-    new.merge(&decoys);
     new.merge(&old);
     old.merge(&new);
     assert_eq!(old, new);
-    assert_eq!(new.check_client(&app), Err(ClientRefusal::Revoked));
+    let record = recorded.get(&app.fingerprint);
+    assert_eq!(new.check_client(&app, record), Err(ClientRefusal::Revoked));
     assert_eq!(
         new.check_peer(1, &present(&host, "")),
         Err(PeerRefusal::Removed)
@@ -94,30 +93,59 @@ fn an_older_copy_undoes_no_revocation() {
 #[test]
 fn neither_the_key_of_the_ca_nor_a_planted_registry_gives_a_login() {
     let (mut registry, ca, host) = with_ca();
-    registry
-        .add_client(&sign(&ca, "alice", 0), 1, true, &host)
-        .unwrap();
     let forged = sign(&ca, "alice", 0);
     let (mut planted, before) = (registry.clone(), registry.clone());
     let thief = join(&mut planted, 2, None);
-    planted.add_client(&forged, 1, true, &thief).unwrap();
-    planted
-        .clients
-        .get_mut(&forged.fingerprint)
-        .unwrap()
-        .signature
-        .signer = host.id();
+    let mut client = record(&forged, true, &thief);
+    for signer in [thief.id(), host.id()] {
+        client.signature.signer = signer;
+        assert!(
+            registry
+                .check_new_client(&forged.fingerprint, &client, None)
+                .is_err()
+        );
+    }
+    planted.clients.insert(forged.fingerprint.clone(), client);
     planted
         .add_ca(with_ca().1.certificate(), true, &thief)
         .unwrap();
+    let (id, planted_ca) = planted.trusted_cas()[1];
+    assert!(registry.accept_ca(id, planted_ca).is_err());
     planted.earlier_members.insert(2, false);
     planted.revision = before.revision;
     registry.merge(&planted);
     assert_eq!(registry, before);
     assert_eq!(
-        registry.check_client(&forged),
+        registry.check_client(&forged, None),
         Err(ClientRefusal::Unrecorded)
     );
+}
+
+#[test]
+fn a_member_that_does_not_enforce_the_registry_is_refused() {
+    let (registry, _, host) = with_ca();
+    let certificate = host.endorse(&host.public_key()).unwrap();
+    let chain = Vec::from_iter(CertificateDer::pem_slice_iter(certificate.as_bytes()).flatten());
+    assert_eq!(
+        registry.check_peer(1, &endorsed_keys(&chain)),
+        Err(PeerRefusal::NotEnforcing)
+    );
+}
+
+#[test]
+fn only_a_trusted_hosts_tokens_count() {
+    let (mut registry, _, host) = with_ca();
+    let removed = join(&mut registry, 2, Some(&host));
+    registry.revoke_hosts(|it| it.id == 2);
+    let mut tokens = Tokens::default();
+    for signer in [&removed, &host, &HostKey::generate().unwrap()] {
+        tokens
+            .add(&registry, &hash("secret"), 1, 2, signer)
+            .unwrap();
+    }
+    let mut tokens: Tokens = Nodes::of(&tokens).parse().unwrap();
+    tokens.prune(&registry, 1);
+    assert_eq!(Vec::from_iter(tokens.tokens.keys()), [&2]);
 }
 
 #[test]
@@ -163,46 +191,138 @@ fn only_a_later_ensemble_revokes_a_host() {
     assert_eq!(registry.trusted_hosts().count(), 0);
 }
 
+/// Certificates that last a year, for each of `names` clients in each of the `months`.
+fn renewals(names: usize, months: std::ops::Range<u32>) -> Clients {
+    let issue = |(name, month): (usize, u32)| {
+        let client = Client {
+            subject: format!("CN={name}"),
+            ca_generation: 1,
+            valid_from: millis(day(30 * month)),
+            expires_at: millis(day(30 * month + 365)),
+            ..Client::default()
+        };
+        (format!("{name}-{month}"), client)
+    };
+    let all = months.flat_map(|month| (0..names).map(move |name| (name, month)));
+    all.map(issue).collect()
+}
+
 #[test]
-fn renewals_do_not_fill_the_registry() {
-    let (mut registry, ca, host) = with_ca();
-    for year in 0..10 {
-        let mut renewed = registry.clone();
-        renewed
-            .add_client(&sign(&ca, "app", 350 * year), 1, false, &host)
-            .unwrap();
-        registry.merge(&renewed);
+fn monthly_renewals_leave_only_the_certificates_that_have_not_expired() {
+    let (registry, mut clients) = (with_ca().0, renewals(5000, 0..12));
+    for month in 12..16 {
+        clients.extend(renewals(5000, month..month + 1));
+        let obsolete = registry.obsolete(&clients, millis(day(30 * month)));
+        clients.retain(|id, _| !obsolete.contains(id));
+        assert_eq!(clients, renewals(5000, month - 12..month + 1));
     }
-    let serials = Vec::from_iter(
-        registry.clients_by_subject()["CN=app"]
-            .iter()
-            .map(|it| it.1.serial),
-    );
-    assert_eq!(serials, [9, 8, 7]);
+}
+
+#[test]
+fn a_client_that_is_gone_is_forgotten_but_a_wrong_clock_forgets_nobody() {
+    let registry = with_ca().0;
+    let mut clients = renewals(2, 0..1);
+    assert!(registry.obsolete(&clients, millis(day(9000))).is_empty());
+    clients.extend(renewals(1, 20..23));
+    assert!(registry.obsolete(&clients, millis(day(0))).is_empty());
+    for now in [day(660), day(9000)] {
+        let obsolete = registry.obsolete(&clients, millis(now));
+        assert_eq!(Vec::from_iter(obsolete), ["0-0", "1-0"]);
+    }
 }
 
 #[test]
 fn what_a_removed_host_tells_a_stale_server_neither_spreads_nor_stays() {
     for hides_behind_revocations in [false, true] {
-        let (mut current, ca, first) = with_ca();
+        let (mut current, _, first) = with_ca();
         let removed = join(&mut current, 2, Some(&first));
         let mut stale = current.clone();
-        let [genuine, direct, indirect] = ["app", "one", "two"].map(|name| sign(&ca, name, 0));
-        current.add_client(&genuine, 1, false, &removed).unwrap();
+        join(&mut current, 3, Some(&removed));
         let mut forged = current.clone();
         current.revoke_hosts(|it| it.id == 2);
-        // The removed host claims that this one is an operator's.
-        current.add_client(&direct, 1, false, &first).unwrap();
-        let accomplice = join(&mut forged, 3, Some(&removed));
-        forged.add_client(&direct, 1, true, &removed).unwrap();
-        forged.add_client(&indirect, 1, true, &accomplice).unwrap();
-        forged.revoke_hosts(|it| hides_behind_revocations && it.id > 1);
+        let accomplice = join(&mut forged, 4, Some(&removed));
+        join(&mut forged, 5, Some(&accomplice));
+        forged.revoke_hosts(|it| hides_behind_revocations && it.id > 3);
         stale.merge(&forged);
-        assert_eq!(stale.clients.len(), 3);
+        assert_eq!(stale.hosts.len(), 5);
 
         let expected = current.clone();
         current.merge(&stale);
         stale.merge(&current);
         assert_eq!([&current, &stale], [&expected; 2]);
+    }
+}
+
+/// The keys of six hosts, and a registry with the first three.
+static FOUNDED: LazyLock<(Vec<HostKey>, Registry)> = LazyLock::new(|| {
+    let (mut registry, _, first) = with_ca();
+    let mut keys = Vec::from([2, 3].map(|id| join(&mut registry, id, Some(&first))));
+    keys.insert(0, first);
+    keys.extend([(); 3].map(|()| HostKey::generate().unwrap()));
+    (keys, registry)
+});
+
+/// The copies of the first three hosts, after each has made changes and has merged other copies.
+fn copies() -> impl Strategy<Value = [Registry; 3]> {
+    prop::collection::vec((0..3_usize, 0..6_u8, 0..6_u8), 0..16).prop_map(|steps| {
+        let (keys, founded) = &*FOUNDED;
+        let mut copies = [(); 3].map(|()| founded.clone());
+        let mut has_joined = [true, true, true, false, false, false];
+        for (at, action, number) in steps {
+            let (id, index) = (i64::from(number) + 1, usize::from(number));
+            let other = copies[index % 3].clone();
+            let copy = &mut copies[at];
+            match action {
+                0 if !std::mem::replace(&mut has_joined[index], true) => {
+                    let host = Host {
+                        id,
+                        ..Host::default()
+                    };
+                    copy.add_host(host, &keys[index].public_key(), &keys[at])
+                        .unwrap();
+                }
+                1 => copy.revoke_hosts(|it| it.id == id),
+                2 => drop(copy.revoke(&number.to_string(), &renewals(6, 0..2), &[])),
+                3 => copy.follow_members(&members(id, &[1, 2, 3, id + 3]), false),
+                _ => copy.merge(&other),
+            }
+        }
+        copies
+    })
+}
+
+fn merged(own: &Registry, other: &Registry) -> Registry {
+    let mut merged = own.clone();
+    merged.merge(other);
+    merged
+}
+
+proptest! {
+    #[test]
+    fn merging_is_idempotent_and_commutative([a, b, _] in copies()) {
+        let both = merged(&a, &b);
+        prop_assert_eq!(&both, &merged(&b, &a));
+        prop_assert_eq!(&both, &merged(&both, &both));
+        prop_assert_eq!(&both, &merged(&both, &b));
+    }
+
+    #[test]
+    fn merging_is_associative([a, b, c] in copies()) {
+        prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
+    }
+
+    #[test]
+    fn merging_undoes_no_revocation([a, b, _] in copies()) {
+        let both = merged(&a, &b);
+        for copy in [a, b] {
+            let mut revoked = copy.hosts.values().filter(|it| it.revoked_in.is_some());
+            prop_assert!(revoked.all(|it| !both.trusts_server(it.id)));
+            prop_assert!(copy.clients.keys().all(|id| both.clients[id].is_revoked));
+        }
+    }
+
+    #[test]
+    fn the_nodes_hold_the_whole_registry([a, _, _] in copies()) {
+        prop_assert_eq!(Nodes::of(&a).parse(), Some(a));
     }
 }

@@ -88,9 +88,15 @@ impl Authority {
 
 /// The id of a peer's key, followed by those of its endorser, that one's endorser, and so on, as far as the
 /// signatures are valid. `chain` has the peer's certificate, and then the endorsements in that order.
+/// The result is empty if the peer lacks its own, which only a server with `pki.dir` presents.
 pub fn endorsed_keys(chain: &[CertificateDer<'_>]) -> Vec<String> {
     let chain = Vec::from_iter(chain.iter().take(MAX_CHAIN).map_while(|it| parse(it).ok()));
     let mut keys = Vec::from_iter(chain.first().map(|it| Description::of(it).key_id));
+    keys.retain(|own| {
+        chain
+            .get(1)
+            .is_some_and(|it| fingerprint(it.public_key().raw) == *own)
+    });
     for pair in chain.windows(2).skip(1) {
         let (endorsed, endorser) = (&pair[0], &pair[1]);
         let (content, signature) = (

@@ -58,7 +58,7 @@ impl Settings {
         let conflicts = [
             (
                 config.skip_acl,
-                "ACLs protect the list of credentials: remove skipACL",
+                "every client would be a superuser: remove skipACL",
             ),
             (member.apache, "this needs peer.apache=false"),
             (
@@ -73,12 +73,7 @@ impl Settings {
         if let Some((_, problem)) = conflicts.iter().find(|it| it.0) {
             return Err(error(problem));
         }
-        let trust = TrustStore::load(
-            HostDir(dir),
-            member.me,
-            config.pki.join_port,
-            &member.ensemble,
-        );
+        let trust = TrustStore::load(HostDir(dir), member.me, &member.ensemble);
         let trust = trust.map_err(|problem| error(&problem.to_string()))?;
         tls.ssl.pinning = Some(Pinning::CheckedByCaller);
         tls.ssl.endorsements = trust.registry().endorsements(&trust.key.id());

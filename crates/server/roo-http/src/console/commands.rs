@@ -1,10 +1,11 @@
-//! Runs the admin commands `events` and `undo`, which share their code with the console's pages. They have
-//! a thread of their own, because a server may have no admin port.
+//! Runs the admin commands `events` and `undo`, which share their code with the console's pages, and
+//! `credentials_change`, which needs a session. They have a thread of their own, because a server may have no admin port.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use roo_credentials::change::CHANGE_COMMAND;
 use roo_proto::ids::Zxid;
 use roo_server::access::{Location, Port, Principal};
 use roo_server::shared::ConsoleCommand;
@@ -14,6 +15,7 @@ use tokio::runtime::{self, Handle};
 use tokio::sync::mpsc;
 
 use super::{Console, ConsoleError, json};
+use crate::credentials::changes;
 
 const MAX_WAITING_COMMANDS: usize = 8;
 
@@ -77,6 +79,18 @@ impl Console {
     ) -> Result<String, ConsoleError> {
         let invalid =
             |name| ConsoleError::Invalid(format!("the argument {name} is missing or invalid"));
+        if name == CHANGE_COMMAND {
+            let change = arguments
+                .get("change")
+                .and_then(|it| serde_json::from_str(it).ok());
+            let (change, trust) = change
+                .zip(self.config.pki.trust.as_ref())
+                .ok_or_else(|| invalid("change"))?;
+            let changed = changes::run((&self.shared, &self.gateway), trust, &change, user).await;
+            return Ok(json(
+                &changed.map_err(|it| ConsoleError::Failed(it.to_string()))?,
+            ));
+        }
         if name == "events" {
             let filter = arguments
                 .get("filter")

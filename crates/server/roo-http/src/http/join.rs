@@ -11,10 +11,10 @@ use axum::extract::State;
 use axum::routing::post;
 use axum::{Extension, Router};
 use hyper::StatusCode;
-use roo_client::Version;
 use roo_config::exposure::is_loopback;
-use roo_credentials::join::{Grant, JoinRequest, TOKENS_PATH, Tokens};
+use roo_credentials::join::{Grant, JoinRequest, Tokens};
 use roo_credentials::registry::Registry;
+use roo_credentials::registry::nodes::{Nodes, TOKENS};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_server::security::peer_secret;
@@ -25,7 +25,8 @@ use tokio::time::timeout;
 use super::listener::Caller;
 use super::state::{AppState, Backend};
 use crate::console::json;
-use crate::credentials::{publish, superuser};
+use crate::credentials::changes::update_registry;
+use crate::credentials::nodes;
 
 const MAX_REQUEST_BYTES: usize = 4096;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +70,18 @@ async fn join(
     let request: JoinRequest =
         request.ok_or_else(|| refused("expected a request from `roo join`"))?;
     let grant = grant(backend, &request).await?;
-    tracing::info!(from = %caller.address, host = request.names.first(), token = request.token, "gave the ensemble's credentials to server {}", grant.id);
+    let (host, from) = (
+        request
+            .names
+            .first()
+            .map_or("", String::as_str)
+            .escape_debug(),
+        caller.address.ip(),
+    );
+    backend.admin.shared.events.info(format!(
+        "{host} at {from} has used the join token {}, and got the ensemble's credentials as server {}",
+        request.token, grant.id
+    ));
     Ok(json(&grant))
 }
 
@@ -80,15 +92,11 @@ async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusa
         .trust
         .as_ref()
         .ok_or_else(|| refused("it has no pki.dir"))?;
-    let operator = superuser();
-    let client = backend
-        .gateway
-        .client(&operator)
+    let client = nodes::connect(&backend.gateway)
         .await
         .map_err(unavailable)?;
-    client.sync(TOKENS_PATH).await.map_err(unavailable)?;
-    let node = client.get(TOKENS_PATH).await.map_err(unavailable)?;
-    let mut tokens: Tokens = serde_json::from_slice(&node.data).unwrap_or_default();
+    let stored = Nodes::read(&shared.state.read().tree, TOKENS);
+    let mut tokens: Tokens = stored.parse().unwrap_or_default();
     enforce(shared, trust);
     let mut registry = Registry::clone(&trust.registry());
     let mut ensemble = Ensemble::clone(&shared.ensemble.active.lock());
@@ -114,16 +122,13 @@ async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusa
         .transpose()
         .map_err(unavailable)?;
     // This fails if the token has been used or revoked meanwhile.
-    client
-        .set(
-            TOKENS_PATH,
-            json(&tokens),
-            Version::Exactly(node.stat.version),
-        )
+    nodes::replace(&client, TOKENS, &stored, &Nodes::of(&tokens))
         .await
         .map_err(unavailable)?;
     trust.update(|it| it.merge(&registry));
-    publish(backend, trust).await.map_err(unavailable)?;
+    update_registry(shared, &client, trust, |_| Ok(()))
+        .await
+        .map_err(unavailable)?;
     Ok(Grant {
         id,
         registry,
@@ -158,7 +163,7 @@ async fn check_new_member(
     }
     if let Some(id) = registry
         .keyless_members()
-        .find(|id| registry.is_adopted && request.replace != Some(*id))
+        .find(|id| request.replace != Some(*id))
     {
         return Err(refused(format!(
             "server {id} must be adopted first; on its host, add --adopt with its zoo.cfg"

@@ -84,6 +84,7 @@ pub const COMMANDS: &[Command] = &[
     client_port(&["console_exchange"], Right::Login, tunnels::exchange),
     client_port(&["console_open"], Right::Login, tunnels::open).audited(),
     client_port(&["credentials"], Right::Superuser, credentials::report),
+    client_port(&["credentials_change"], Right::Superuser, run_in_console),
     client_port(&["diagnosis"], Right::ChangeAll, diagnosis::run),
     public(&["dirs"], |admin, _| {
         let (snapshots, logs) = admin.directory_sizes();

@@ -5,10 +5,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use roo_credentials::hash;
-use roo_credentials::registry::REGISTRY_PATH;
-use roo_credentials::trust_store::{Login, TrustStore};
+use roo_credentials::registry::Registry;
+use roo_credentials::registry::nodes::{CLIENTS, Nodes};
+use roo_credentials::trust_store::{Expiration, Login, TrustStore};
 use roo_proto::acl::Id;
 use roo_proto::ids::ServerId;
 use roo_replica::Role;
@@ -20,9 +22,15 @@ use rustls::pki_types::CertificateDer;
 use super::Shared;
 use crate::security::auth::add_id;
 
-/// The query for another server's registry. The hash of the sender's registry follows it, and the
-/// response is empty if the two are equal.
-pub const REGISTRY_QUERY: &str = "credentials ";
+/// The query for another server's [`Registry::shared`]. The hash of the sender's follows it, and the response
+/// is empty if the two are equal.
+pub const REGISTRY_QUERY: &str = "credentials shared ";
+
+/// The query with which version 0.5.0 asks for the whole registry. It answers [`REGISTRY_QUERY`] with that, too.
+const OLD_REGISTRY_QUERY: &str = "credentials ";
+
+/// How many of the earliest expirations are kept.
+const MAX_EXPIRATIONS: usize = 1000;
 
 /// The query for the private keys of the trusted CAs. The response is a JSON array.
 pub const CA_KEYS_QUERY: &str = "CA keys";
@@ -33,12 +41,7 @@ fn merge_tree(shared: &Shared, trust: &TrustStore, state: &State) {
         .ensemble
         .lock()
         .clone_from(&shared.ensemble.active.lock());
-    if let Some(node) = state.tree.find(REGISTRY_PATH) {
-        trust.merge_node(
-            state.tree.stat(node).mzxid,
-            state.tree.data(node).unwrap_or_default(),
-        );
-    }
+    trust.merge_tree(&state.tree);
 }
 
 /// Checks a certificate that TLS has accepted against the registry, if there is one, and makes `ids` a
@@ -55,9 +58,10 @@ pub fn admit(
     let (Some(trust), Some(leaf)) = (shared.config.lock().pki.trust.clone(), chain.first()) else {
         return Ok(None);
     };
-    merge_tree(shared, &trust, &shared.state.read_any_time());
     let certificate = Description::from_der(leaf).map_err(|error| error.to_string())?;
-    let login = trust.admit_client(certificate, connection, shared.clock.wall().0);
+    let state = shared.state.read_any_time();
+    merge_tree(shared, &trust, &state);
+    let login = trust.admit_client(&state.tree, certificate, connection, shared.clock.wall().0);
     let login = login.map_err(|why| why.to_string())?;
     if login.is_superuser {
         add_id(ids, Id::new("super", ""));
@@ -74,7 +78,7 @@ pub(crate) fn is_refused(
 ) -> bool {
     trust.zip(login).is_some_and(|(trust, login)| {
         merge_tree(shared, trust, state);
-        trust.registry().check_client(&login.certificate).is_err()
+        trust.check_login(&state.tree, login).is_err()
     })
 }
 
@@ -96,7 +100,8 @@ pub fn enforce(shared: &Shared, trust: &TrustStore) {
         trust.update(|it| it.follow_members(&ensemble, is_current));
     }
     let mut refusals = std::collections::BTreeMap::new();
-    for (login, refusal) in trust.review_logins(shared.clock.wall().0) {
+    let refused = trust.review_logins(&shared.state.read().tree, shared.clock.wall().0);
+    for (login, refusal) in refused {
         refusals.insert(login.certificate.subject.clone(), refusal);
         if let Some(id) = login.connection {
             shared.clients.close(ConnId(id));
@@ -120,13 +125,60 @@ pub(crate) fn respond(shared: &Shared, peer: ServerId, query: &[u8]) -> Option<V
     if query == CA_KEYS_QUERY.as_bytes() {
         return serde_json::to_vec(&trust.dir.ca_keys(&registry)).ok();
     }
-    let (theirs, own) = (
-        query.strip_prefix(REGISTRY_QUERY.as_bytes())?,
-        registry.to_json(),
+    if let Some(theirs) = query.strip_prefix(REGISTRY_QUERY.as_bytes()) {
+        let own = Registry::clone(&registry).shared().to_json();
+        let is_equal = theirs == hash(&own).as_bytes();
+        return Some(if is_equal { Vec::new() } else { own.into() });
+    }
+    // Version 0.5.0 would drop the certificates of removed hosts if the response lacked them.
+    query.strip_prefix(OLD_REGISTRY_QUERY.as_bytes())?;
+    let (mut whole, stored) = (
+        Registry::clone(&registry),
+        Nodes::read(&shared.state.read().tree, CLIENTS),
     );
-    Some(if theirs == hash(&own).as_bytes() {
-        Vec::new()
-    } else {
-        own.into()
-    })
+    whole.add_clients(stored.into_clients());
+    Some(whole.to_json().into())
+}
+
+/// The earliest expirations in the registry. Finding them takes a pass over all certificates.
+#[derive(Debug, Default)]
+pub(crate) struct ExpirationCache {
+    pub(crate) earliest: Vec<Expiration>,
+    /// The last change of the certificates, the registry's revision, and the numbers of certificates that are
+    /// in use and were used, at the time of the last pass.
+    inputs: Option<(Option<i64>, u64, usize, usize)>,
+    next_pass: Option<Instant>,
+}
+
+/// Updates the expirations if something has changed, but only spends a hundredth of the time on long passes.
+pub fn refresh_expirations(shared: &Shared, trust: &TrustStore) {
+    let began = Instant::now();
+    if Some(began) < shared.registry_expirations.lock().next_pass {
+        return;
+    }
+    let (mut report, state) = (trust.report(), shared.state.read());
+    let changed_at = state.tree.find(CLIENTS).map(|it| state.tree.stat(it).pzxid);
+    let inputs = Some((
+        changed_at,
+        report.registry.revision,
+        report.connections.len(),
+        report.last_used.len(),
+    ));
+    let stored = (shared.registry_expirations.lock().inputs != inputs)
+        .then(|| Nodes::read(&state.tree, CLIENTS));
+    drop(state);
+    let earliest = stored.map(|stored| {
+        report.add_clients(stored.into_clients());
+        let mut all = report.expirations();
+        all.sort_by_key(|it| it.at);
+        all.drain(..all.len().min(MAX_EXPIRATIONS)).collect()
+    });
+    let mut cache = shared.registry_expirations.lock();
+    (cache.inputs, cache.next_pass) = (
+        inputs,
+        Some(began + (began.elapsed() * 100).saturating_sub(Duration::from_secs(1))),
+    );
+    if let Some(earliest) = earliest {
+        cache.earliest = earliest;
+    }
 }

@@ -71,8 +71,13 @@ impl Shared {
             remedy,
         };
         let mut all = Vec::new();
-        if let Some(trust) = trust {
-            let issued = trust.expirations().into_iter();
+        if trust.is_some() {
+            let issued = self
+                .registry_expirations
+                .lock()
+                .earliest
+                .clone()
+                .into_iter();
             all.extend(issued.map(|it| expiration(it.what, it.at, it.remedy)));
         } else if let Some(tls) = &self.clients.tls {
             for it in tls.client_certificates.due(now) {

@@ -44,6 +44,7 @@ fn a_running_ensemble_is_adopted_with_its_sessions_although_the_command_is_kille
         "-s {all} --auth digest:app:secret create /private x auth::cdrwa"
     ))
     .assert_code(0);
+    let original = fs::read(c.home.path().join("old.cfg")).unwrap();
     let _owner = a.start(&format!("-s {all} group /group app -- cat"));
     a.await_output(&format!("-s {all} ls /group"), "app");
     let member = a.run(&format!("-s {all} stat /group")).out;
@@ -80,7 +81,17 @@ fn a_running_ensemble_is_adopted_with_its_sessions_although_the_command_is_kille
     servers.pop();
     let file = c.home.path().join("old.cfg");
     let config = fs::read_to_string(&file).unwrap();
-    fs::write(file, config.replace("\nclientPort", "\n#clientPort")).unwrap();
-    let _closed = c.start("server old.cfg -Dsecurity.strict=true");
+    fs::write(&file, config.replace("\nclientPort", "\n#clientPort")).unwrap();
+    let closed = c.start("server old.cfg -Dsecurity.strict=true");
+    c.await_output("status", "3 of 3");
+    drop(closed);
+
+    // A configuration manager puts the old file back.
+    fs::write(&file, original).unwrap();
+    let reverted = c.start("server old.cfg");
+    servers[0].await_log("has lost pki.dir");
+    c.run(&join).assert_err("had lost pki.dir");
+    drop(reverted);
+    let _repaired = c.start("server old.cfg");
     c.await_output("status", "3 of 3");
 }

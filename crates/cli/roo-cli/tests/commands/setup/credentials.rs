@@ -108,18 +108,15 @@ fn a_revoked_operator_stays_out_after_a_restore_and_so_do_her_tokens() {
         .refused(2, "--as-client alice");
     let alice = a.client("client-alice", &a);
     let token = a.token(&alice);
-    let node = a.run("get /zookeeper/config/credentials").out;
-    let sabotage = node
-        .trim()
-        .replace(r#""revoked_in":null"#, r#""revoked_in":1"#);
-    Output::of(
-        a.command(&format!("{alice} set /zookeeper/config/credentials"))
-            .arg(sabotage),
-    )
-    .assert_code(0);
-    a.await_output("get /zookeeper/config/credentials", r#""revoked_in":null"#);
     a.run("backup save old").assert_code(0);
+    a.run("cert client later").assert_code(0);
     a.run("cert revoke alice").assert_out("all join tokens");
+    for event in [
+        "CN=alice at 127.0.0.1 has created a join token",
+        "has revoked alice",
+    ] {
+        server.await_log(event);
+    }
     server.signal("TERM");
     server.ended().assert_code(0);
 
@@ -127,7 +124,10 @@ fn a_revoked_operator_stays_out_after_a_restore_and_so_do_her_tokens() {
     fs::remove_dir_all(a.dir().join("data")).unwrap();
     a.copy("restored/1", a.dir().join("data"));
     let server = a.start("init");
-    a.await_output("get /zookeeper/config/credentials", r#""is_revoked":true"#);
+    a.await_output(
+        &format!("{} whoami", a.client("client-later", &a)),
+        "CN=later",
+    );
     a.shuts_out(&server, &alice, "its certificate is revoked");
     b.is_refused(&token, "an operator was removed");
 }
@@ -320,31 +320,46 @@ fn a_second_run_refuses_options_that_it_would_ignore() {
 }
 
 #[test]
-fn directories_without_a_registry_keep_their_clients_until_those_are_revoked() {
+fn no_client_writes_the_registry_or_stumbles_over_it() {
     let [a, b] = [(); 2].map(|()| Host::new());
-    let (first, join) = a.init();
-    drop((b.join(&join), first));
-    // 0.4.0 had neither file.
-    for file in ["credentials", "host-key.pem"] {
-        for host in [&a, &b] {
-            fs::remove_file(host.dir().join(file)).unwrap();
-        }
+    let (_server, join) = a.init();
+    a.run("cert client app").assert_code(0);
+    let (app, private) = (a.client("client-app", &a), "/zookeeper/config/private");
+    let walk = a.run(&format!("{app} ls -R /"));
+    assert!(!walk.assert_code(0).out.contains(private));
+    a.run("setAcl -R / x509:CN=app:cdrwa").assert_code(0);
+    for line in [
+        format!("set {private}/registry x"),
+        format!("create {private}/tokens/planted x"),
+        format!("setAcl {private}/tokens world:anyone:cdrwa"),
+        format!("deleteall {private}/clients"),
+    ] {
+        a.run(&line).assert_code(1);
+        a.run(&format!("{app} {line}")).assert_code(1);
     }
-    a.sign_unrecorded("app");
-    a.sign_unrecorded("unseen");
+    a.run(&format!("{app} ls {private}/tokens")).assert_code(1);
+    let _joined = b.join(&join);
+}
 
-    let [first, _second] = [&a, &b].map(|it| it.start("server"));
-    a.await_output(
-        &format!("{} whoami", a.client("thief/client-app", &a)),
-        "CN=app",
-    );
-    for name in ["server.1", "server.2", "app"] {
-        b.await_output("cert list", name);
+#[test]
+fn a_full_tree_blocks_no_change_of_credentials() {
+    let a = Host::new();
+    let server = a.start("init -DmemoryLimitBytes=20M");
+    server.await_out("  roo join");
+    for length in [120_000, 4000, 100] {
+        let create = format!("create -s /n {}", "x".repeat(length));
+        let mut creates = (0..1000).map(|_| a.run(&create));
+        creates
+            .find(|it| it.code != Some(0))
+            .unwrap()
+            .assert_err("memory");
     }
-    a.run("cert revoke unseen").assert_code(0);
-    a.shuts_out(
-        &first,
-        &a.client("thief/client-unseen", &a),
-        "its certificate is revoked",
-    );
+    for line in [
+        "cert client app",
+        "cert renew client-app.pem",
+        "token create",
+        "cert revoke app",
+    ] {
+        a.run(line).assert_code(0);
+    }
 }

@@ -4,6 +4,9 @@
 
 use std::fs;
 
+use roo_credentials::join::Tokens;
+use roo_credentials::registry::nodes::{CLIENTS, Nodes, TOKENS, read_client};
+use roo_credentials::trust_store::PAGE_SIZE;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::{Context, Reply};
@@ -11,7 +14,7 @@ use crate::client::administration::Call;
 use crate::shared::credentials::enforce;
 
 /// Returns a [`roo_credentials::trust_store::Report`] or, with the argument `settings`, what a joining
-/// host would inherit.
+/// host would inherit or, with `tokens`, the valid [`Tokens`].
 pub(in crate::admin) fn report(context: &mut Context, call: &Call) -> Result<Reply, String> {
     let trust = context.admin.config.pki.trust.as_ref();
     let trust = trust.ok_or(
@@ -28,8 +31,27 @@ pub(in crate::admin) fn report(context: &mut Context, call: &Call) -> Result<Rep
                 .with_crls(),
         );
     }
-    enforce(&context.admin.shared, trust);
-    Reply::json(&trust.report())
+    let shared = &context.admin.shared;
+    enforce(shared, trust);
+    if call.arguments.get("tokens").is_some() {
+        let stored = Nodes::read(&shared.state.read().tree, TOKENS);
+        let mut tokens: Tokens = stored.parse().unwrap_or_default();
+        tokens.prune(&trust.registry(), shared.clock.wall().0);
+        return Reply::json(&tokens);
+    }
+    let (mut report, state) = (trust.report(), shared.state.read());
+    let (tree, mut ids) = (&state.tree, Vec::from_iter(call.arguments.get("client")));
+    if let (Some(after), Some(parent)) = (call.arguments.get("after"), tree.find(CLIENTS)) {
+        ids = tree.children(parent).filter(|it| *it > after).collect();
+        if ids.len() > PAGE_SIZE {
+            report.next = Some((*ids.select_nth_unstable(PAGE_SIZE - 1).1).to_owned());
+            ids.truncate(PAGE_SIZE);
+        }
+    }
+    let record = |id: &str| Some((id.to_owned(), read_client(tree, id)?));
+    report.add_clients(ids.into_iter().filter_map(record).collect());
+    drop(state);
+    Reply::json(&report)
 }
 
 /// Checks that this server's configuration is the argument `file`. With the argument `restart`,

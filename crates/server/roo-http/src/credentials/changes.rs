@@ -1,0 +1,194 @@
+//! Makes the changes of the registry and the join tokens that operators ask for.
+
+use roo_client::Client;
+use roo_credentials::change::{Change, Changed};
+use roo_credentials::join::Tokens;
+use roo_credentials::registry::Registry;
+use roo_credentials::registry::nodes::{CLIENTS, Nodes, REGISTRY, TOKENS, client_path};
+use roo_credentials::trust_store::TrustStore;
+use roo_gateway::Gateway;
+use roo_proto::ids::SessionId;
+use roo_server::access::Principal;
+use roo_server::shared::Shared;
+use roo_server::shared::credentials::{enforce, refresh_expirations};
+use roo_state::access::user_name;
+use roo_telemetry::audit::line::Outcome;
+
+use super::nodes::{self, Write, is_conflict};
+
+/// Why a change wasn't made.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("cannot write the list of credentials: {0}")]
+    Client(#[from] roo_client::Error),
+}
+
+/// Makes a change, and records who has asked for it.
+pub(crate) async fn run(
+    (shared, gateway): (&Shared, &Gateway),
+    trust: &TrustStore,
+    change: &Change,
+    operator: &Principal,
+) -> Result<Changed, ChangeError> {
+    let result =
+        async { apply(shared, &nodes::connect(gateway).await?, trust, change).await }.await;
+    let outcome = if result.is_ok() {
+        Outcome::Success
+    } else {
+        Outcome::Failure
+    };
+    operator.audit(
+        shared,
+        SessionId(0),
+        &format!("credentials: {change}"),
+        outcome,
+    );
+    if result.is_ok() {
+        let names = operator
+            .ids
+            .iter()
+            .filter(|it| it.scheme != "ip")
+            .map(user_name);
+        let names = Vec::from_iter(names.filter(|it| !it.is_empty())).join(", ");
+        let (names, address) = (names.escape_debug(), operator.address.ip());
+        shared
+            .events
+            .info(format!("the operator {names} at {address} has {change}"));
+        refresh_expirations(shared, trust);
+    }
+    result
+}
+
+async fn apply(
+    shared: &Shared,
+    client: &Client,
+    trust: &TrustStore,
+    change: &Change,
+) -> Result<Changed, ChangeError> {
+    let mut changed = Changed::default();
+    enforce(shared, trust);
+    match change {
+        Change::AddClient {
+            id,
+            client: record,
+            renews,
+        } => {
+            let checked = trust
+                .registry()
+                .check_new_client(id, record, renews.as_deref());
+            checked.map_err(ChangeError::Refused)?;
+            nodes::write_all(client, &[Write::Create(client_path(id), record.to_json())]).await?;
+            if let Err(error) = trust.issued.append([(id, record)]) {
+                tracing::warn!(%error, "cannot record a new certificate on this host, so a restore of older data would lose it");
+            }
+        }
+        Change::AddCa { id, ca } => {
+            update_registry(shared, client, trust, |it| it.accept_ca(id, ca)).await?;
+        }
+        Change::RetireCas { before } => {
+            let retire = |it: &mut Registry| {
+                it.retire_cas_before((*before).min(it.ca_generation()));
+                Ok(())
+            };
+            update_registry(shared, client, trust, retire).await?;
+        }
+        Change::Revoke { name } => {
+            let recorded = Nodes::read(&shared.state.read().tree, CLIENTS);
+            let recorded = recorded.into_clients();
+            let members =
+                Vec::from_iter(shared.ensemble.active.lock().members.keys().map(|it| it.0));
+            let revoke = |it: &mut Registry| it.revoke(name, &recorded, &members);
+            changed.text = update_registry(shared, client, trust, revoke).await?;
+        }
+        Change::MarkSaved { revision } => {
+            let mark = |it: &mut Registry| {
+                it.saved_revision = it.revision.min(*revision).max(it.saved_revision);
+                Ok(())
+            };
+            update_registry(shared, client, trust, mark).await?;
+        }
+        Change::AddToken {
+            secret_hash,
+            uses,
+            expires_at,
+        } => {
+            let add = |it: &mut Tokens, registry: &Registry| {
+                it.add(
+                    registry,
+                    secret_hash,
+                    (*uses).into(),
+                    *expires_at,
+                    &trust.key,
+                )
+            };
+            changed.token = update_tokens(shared, client, trust, add).await?;
+        }
+        Change::RevokeToken { id } => {
+            let missing = || format!("there is no token {id}; see `roo token list`");
+            let revoke = |it: &mut Tokens, _: &Registry| it.tokens.remove(id).ok_or_else(missing);
+            update_tokens(shared, client, trust, revoke).await?;
+        }
+    }
+    Ok(changed)
+}
+
+/// Returns when the tree has everything that this server knows, and the result of `change`, which may be
+/// called several times.
+pub(crate) async fn update_registry<T>(
+    shared: &Shared,
+    client: &Client,
+    trust: &TrustStore,
+    change: impl Fn(&mut Registry) -> Result<T, String>,
+) -> Result<T, ChangeError> {
+    loop {
+        let stored = Nodes::read(&shared.state.read().tree, REGISTRY);
+        enforce(shared, trust);
+        let mut registry = Registry::clone(&trust.registry());
+        let result = change(&mut registry).map_err(ChangeError::Refused)?;
+        let registry = registry.shared();
+        if !is_stored(&registry, &stored) {
+            match nodes::replace(client, REGISTRY, &stored, &Nodes::of(&registry)).await {
+                Err(error) if is_conflict(&error) => continue,
+                written => written?,
+            }
+        }
+        trust.merge(&registry);
+        return Ok(result);
+    }
+}
+
+/// Whether the nodes lack nothing that `own` has.
+pub(super) fn is_stored(own: &Registry, stored: &Nodes) -> bool {
+    // Servers may describe one entry differently, and mustn't overwrite each other for ever.
+    stored.parse::<Registry>().is_some_and(|stored| {
+        let mut merged = stored.clone();
+        merged.merge(own);
+        merged == stored
+            && own.id == stored.id
+            && own.hosts.keys().all(|it| stored.hosts.contains_key(it))
+    })
+}
+
+/// Changes the tokens, and removes those that are no longer valid.
+async fn update_tokens<T>(
+    shared: &Shared,
+    client: &Client,
+    trust: &TrustStore,
+    change: impl Fn(&mut Tokens, &Registry) -> Result<T, String>,
+) -> Result<T, ChangeError> {
+    loop {
+        let stored = Nodes::read(&shared.state.read().tree, TOKENS);
+        let (mut tokens, registry) = (
+            stored.parse::<Tokens>().unwrap_or_default(),
+            trust.registry(),
+        );
+        tokens.prune(&registry, shared.clock.wall().0);
+        let result = change(&mut tokens, &registry).map_err(ChangeError::Refused)?;
+        match nodes::replace(client, TOKENS, &stored, &Nodes::of(&tokens)).await {
+            Err(error) if is_conflict(&error) => {}
+            written => return Ok(written.map(|()| result)?),
+        }
+    }
+}

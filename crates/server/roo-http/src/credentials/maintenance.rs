@@ -1,0 +1,176 @@
+//! Keeps the registry's nodes complete and small: writes what only this host knows, such as after a restore,
+//! records when certificates are used, and deletes the records of expired ones.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use roo_client::Client;
+use roo_credentials::registry::expiry::{DAY_MS, horizon};
+use roo_credentials::registry::nodes::{
+    CLIENTS, Nodes, OLD_NODES, REGISTRY, client_path, read_client,
+};
+use roo_credentials::registry::{Clients, Registry};
+use roo_credentials::trust_store::TrustStore;
+use roo_gateway::Gateway;
+use roo_replica::Role;
+use roo_server::shared::Shared;
+
+use super::changes::{ChangeError, is_stored, update_registry};
+use super::nodes::{self, Write};
+
+/// Remembers what is done, so that an idle server neither reads all entries nor opens a session.
+pub(super) struct Maintenance<'a> {
+    shared: &'a Shared,
+    trust: &'a TrustStore,
+    /// Whether all members are known to be newer than 0.5.0.
+    is_upgraded: &'a AtomicBool,
+    /// This server's registry, and the last change of its nodes, when those lacked nothing.
+    stored: Option<(Arc<Registry>, Option<i64>)>,
+    reviewed: Option<Review>,
+}
+
+/// All certificates are reviewed again when one of these changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Review {
+    day: i64,
+    /// Changes when the tree is replaced.
+    generation: u64,
+    oldest_ca: Option<u32>,
+    is_leader: bool,
+    is_upgraded: bool,
+}
+
+impl<'a> Maintenance<'a> {
+    pub(super) const fn new(
+        shared: &'a Shared,
+        trust: &'a TrustStore,
+        is_upgraded: &'a AtomicBool,
+    ) -> Self {
+        Self {
+            shared,
+            trust,
+            is_upgraded,
+            stored: None,
+            reviewed: None,
+        }
+    }
+
+    /// Does the work that is due.
+    pub(super) async fn run(&mut self, gateway: &Gateway) -> Result<(), ChangeError> {
+        let (shared, trust) = (self.shared, self.trust);
+        if !self.is_stored() {
+            update_registry(shared, &nodes::connect(gateway).await?, trust, |_| Ok(())).await?;
+        }
+        let review = Review {
+            day: shared.clock.wall().0 / DAY_MS,
+            generation: shared.state.generation(),
+            oldest_ca: trust
+                .registry()
+                .trusted_cas()
+                .first()
+                .map(|(_, it)| it.generation),
+            is_leader: matches!(shared.ensemble.role.lock().0, Role::Leading { .. }),
+            is_upgraded: self.is_upgraded.load(Ordering::Relaxed),
+        };
+        if self.reviewed != Some(review) {
+            self.review(gateway, review).await?;
+            self.reviewed = Some(review);
+        }
+        self.record_uses(gateway).await
+    }
+
+    fn is_stored(&mut self) -> bool {
+        let (own, state) = (self.trust.registry(), self.shared.state.read());
+        let changed_at = state
+            .tree
+            .find(REGISTRY)
+            .map(|it| state.tree.stat(it).mzxid);
+        let is_known = |it: &(_, _)| Arc::ptr_eq(&it.0, &own) && it.1 == changed_at;
+        if !self.stored.as_ref().is_some_and(is_known) {
+            let nodes = Nodes::read(&state.tree, REGISTRY);
+            drop(state);
+            self.stored = is_stored(&own, &nodes).then_some((own, changed_at));
+        }
+        self.stored.is_some()
+    }
+
+    /// Writes the certificates that the tree lacks and, on the leader, deletes what is no longer needed.
+    async fn review(&self, gateway: &Gateway, review: Review) -> Result<(), ChangeError> {
+        let (shared, trust, now) = (self.shared, self.trust, self.shared.clock.wall().0);
+        let refused = |error: std::io::Error| ChangeError::Refused(error.to_string());
+        let stored = Nodes::read(&shared.state.read().tree, CLIENTS);
+        let (stored, registry) = (stored.into_clients(), trust.registry());
+        let mut all = trust.issued.read().map_err(refused)?;
+        let valid = registry.clients.iter().filter(|(_, it)| !it.is_revoked);
+        let inherited: Clients = valid.map(|(id, it)| (id.clone(), it.clone())).collect();
+        all.extend(inherited.clone());
+        all.extend(stored.clone());
+        let obsolete = registry.obsolete(&all, now);
+        let is_missing = |id: &String| !stored.contains_key(id) && !obsolete.contains(id);
+        let missing = all.iter().filter(|(id, _)| is_missing(id));
+        let mut writes =
+            Vec::from_iter(missing.map(|(id, it)| Write::Create(client_path(id), it.to_json())));
+        trust.forget_before(horizon(&all, now));
+        if review.is_leader {
+            let expired = obsolete.iter().filter(|id| stored.contains_key(*id));
+            writes.extend(expired.map(|id| Write::Delete(client_path(id))));
+            let state = shared.state.read();
+            let old = OLD_NODES
+                .iter()
+                .filter(|it| review.is_upgraded && state.tree.find(it).is_some());
+            writes.extend(old.map(|it| Write::Delete((*it).into())));
+        }
+        let revocations = Nodes::read(&shared.state.read().tree, REGISTRY);
+        let has_expired = review.is_leader
+            && revocations.entries.len()
+                > Nodes::of(&Registry::clone(&trust.registry()).shared())
+                    .entries
+                    .len();
+        if has_expired || !writes.is_empty() {
+            let client = nodes::connect(gateway).await?;
+            nodes::write_all(&client, &writes).await?;
+            if has_expired {
+                self.delete_expired_revocations(&client).await?;
+            }
+        }
+        // Servers of 0.5.0 need the whole registry in one file, in case this host goes back to that version.
+        if review.is_upgraded && !inherited.is_empty() {
+            trust.issued.append(&inherited).map_err(refused)?;
+            trust.update(|it| it.clients.retain(|_, client| client.is_revoked));
+        }
+        trust.issued.forget(&obsolete).map_err(refused)
+    }
+
+    async fn delete_expired_revocations(&self, client: &Client) -> roo_client::Result<()> {
+        let stored = Nodes::read(&self.shared.state.read().tree, REGISTRY);
+        let Some(mut registry) = stored.parse::<Registry>() else {
+            return Ok(());
+        };
+        registry.forget_revocations(self.trust.horizon());
+        nodes::replace(client, REGISTRY, &stored, &Nodes::of(&registry)).await
+    }
+
+    /// Writes each certificate's first use of the day.
+    async fn record_uses(&self, gateway: &Gateway) -> Result<(), ChangeError> {
+        let uses = self.trust.unsaved_uses();
+        let mut writes = Vec::new();
+        for (id, used) in &uses {
+            let day = |it: Option<i64>| it.map(|ms| ms / DAY_MS);
+            match read_client(&self.shared.state.read().tree, id) {
+                Some(mut record) if day(record.last_used) < day(used.record.last_used) => {
+                    record.last_used = used.record.last_used;
+                    writes.push(Write::Set(client_path(id), record.to_json()));
+                }
+                None if used.is_unrecorded => {
+                    writes.push(Write::Create(client_path(id), used.record.to_json()));
+                }
+                _ => {}
+            }
+        }
+        if !writes.is_empty() {
+            nodes::write_all(&nodes::connect(gateway).await?, &writes).await?;
+        }
+        self.trust.mark_saved(&uses);
+        Ok(())
+    }
+}

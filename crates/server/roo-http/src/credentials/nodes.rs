@@ -1,0 +1,101 @@
+//! Writes the nodes of the registry and the join tokens, which only servers may do.
+
+use std::time::Duration;
+
+use roo_client::{Acl, Client, CreateOptions, ErrorKind, Multi, NodeKind, Result, Version};
+use roo_credentials::registry::nodes::{CLIENTS, Nodes, REGISTRY, TOKENS};
+use roo_gateway::{Caller, Gateway};
+use roo_proto::acl::Id;
+use roo_proto::path;
+use roo_server::access::SUPER;
+use roo_state::access::SERVER;
+
+/// The most entries in one transaction.
+const BATCH: usize = 200;
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A change of one node.
+pub(crate) enum Write {
+    Create(String, Vec<u8>),
+    Set(String, Vec<u8>),
+    Delete(String),
+}
+
+/// Opens a session for the server itself, which has seen all earlier writes.
+pub(crate) async fn connect(gateway: &Gateway) -> Result<Client> {
+    let caller = Caller {
+        address: ([127, 0, 0, 1], 0).into(),
+        ids: [Id::new(SUPER, ""), Id::new(SERVER, "")].into(),
+        is_secure: true,
+    };
+    let client = gateway.session(&caller, SESSION_TIMEOUT, None).await?;
+    client.sync(path::PRIVATE).await?;
+    for parent in [path::PRIVATE, REGISTRY, TOKENS, CLIENTS] {
+        if client.exists(parent).await?.is_none() {
+            match client.create(parent, [], options()).await {
+                Err(error) if !is_conflict(&error) => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(client)
+}
+
+/// Only superusers can read the nodes.
+fn options() -> CreateOptions {
+    CreateOptions::new(NodeKind::Persistent, vec![Acl::new(0, "world", "anyone")])
+}
+
+/// Whether another server has changed the nodes since they were read.
+pub(crate) fn is_conflict(error: &roo_client::Error) -> bool {
+    use ErrorKind::{BadVersion, NoNode, NodeExists};
+    matches!(error.kind(), BadVersion | NodeExists | NoNode)
+}
+
+fn with(multi: Multi, write: &Write) -> Multi {
+    match write {
+        Write::Create(path, data) => multi.create(path, data, options()),
+        Write::Set(path, data) => multi.set(path, data, Version::Any),
+        Write::Delete(path) => multi.delete(path, Version::Any),
+    }
+}
+
+pub(crate) async fn write_all(client: &Client, writes: &[Write]) -> Result<()> {
+    for batch in writes.chunks(BATCH) {
+        client
+            .multi(batch.iter().fold(Multi::default(), with))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Writes the entries in which `new` differs from `old`, unless the nodes at `parent` have changed since `old`
+/// was read.
+pub(crate) async fn replace(client: &Client, parent: &str, old: &Nodes, new: &Nodes) -> Result<()> {
+    let path = |name| path::join(parent, name);
+    let mut writes = Vec::new();
+    for (name, json) in &new.entries {
+        match old.entries.get(name) {
+            None => writes.push(Write::Create(path(name), json.clone())),
+            Some(stored) if stored != json => writes.push(Write::Set(path(name), json.clone())),
+            Some(_) => {}
+        }
+    }
+    let removed = old
+        .entries
+        .keys()
+        .filter(|it| !new.entries.contains_key(*it));
+    writes.extend(removed.map(|name| Write::Delete(path(name))));
+    let mut version = old.version.unwrap_or(0);
+    // Even without entries to write, there is one transaction.
+    for batch in writes
+        .chunks(BATCH)
+        .chain(writes.is_empty().then_some(&[][..]))
+    {
+        let header = Multi::default().set(parent, &new.header, Version::Exactly(version));
+        client.multi(batch.iter().fold(header, with)).await?;
+        version = version.wrapping_add(1);
+    }
+    Ok(())
+}
