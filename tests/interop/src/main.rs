@@ -2,6 +2,7 @@
 //! `cargo xtask interop` runs them.
 #![allow(clippy::print_stdout)] // The tests print their reports.
 
+mod ageing;
 mod api;
 mod backup;
 mod book;
@@ -57,6 +58,8 @@ use roo_testkit::servers::recent_logs;
 #[derive(Debug, Parser)]
 #[command(name = "interop")]
 enum Command {
+    /// Let a secure ensemble live for ten years with a moved clock, and check that nothing grows.
+    Ageing(ageing::AgeingArgs),
     /// Generate a client from the description of the HTTP API, and use it.
     Api(api::ApiArgs),
     /// Save the changes of an ensemble in MinIO, while both fail, and check the backup.
@@ -139,6 +142,7 @@ enum Command {
 
 fn run() -> Result<()> {
     match Command::parse() {
+        Command::Ageing(arguments) => ageing::run(&arguments),
         Command::Api(arguments) => api::run(arguments),
         Command::Backup(arguments) => backup::run(&arguments),
         Command::Book(arguments) => book::run(&arguments),

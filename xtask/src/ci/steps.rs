@@ -328,6 +328,7 @@ pub(super) static STEPS: &[Step] = &[
     })
     .group(Group::Exclusive),
     nightly("hosts with systems", HOSTS, |_| interop("hosts", &[])).group(Group::Exclusive),
+    nightly("ageing", &[], |_| interop("ageing", &[])).group(Group::Exclusive),
     nightly("slow networks", HOSTS, |_| slow_networks()).group(Group::Exclusive),
     nightly("parity", &[&IPROUTE], parity).group(Group::Exclusive),
     nightly("search", &[&JAVA, &MAVEN, &CXX], |tier| {
