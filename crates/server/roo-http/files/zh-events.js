@@ -147,7 +147,6 @@ export default {
   'the admin server is off: cannot listen on {address}: {text}; choose another port with admin.serverPort, or set admin.enableServer=false':
     '管理服务未启动：无法监听 {address}：{text}；请用 admin.serverPort 另选端口，或设置 admin.enableServer=false',
   'nothing was restored: {text}': '未恢复任何数据：{text}',
-  'cannot remove unused files of version 0.4.0; delete them by hand': '无法删除 0.4.0 版遗留的无用文件；请手动删除',
   "the disk is full: removed the old files in {path}, which the leader's data had replaced":
     '磁盘已满：已删除 {path} 中被 Leader 数据取代的旧文件',
   'the ensemble has lost acknowledged writes, which this server keeps in {path}: list them with `roo log lost --data-dir DIR`, recover them with `roo restore`, and then move that directory away':

@@ -15,7 +15,6 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
 use roo_store::meta::Meta;
-use roo_store::obsolete_files;
 use roo_store::replaced_files::{self, ReplacedFiles, lost_names};
 use roo_store::retention::{self, Exemptions, PurgeReport, UnsavedLogs};
 use roo_store::space::{Volume, Volumes};
@@ -131,13 +130,6 @@ pub fn purge_replaced(
         }
     }
     Ok(removed)
-}
-
-/// Removes the directories that only version 0.4.0 used. A failure doesn't stop the start.
-pub(crate) fn remove_obsolete_files(disk: &dyn Disk, dir: &DataDir) {
-    if let Some(error) = obsolete_files::remove(disk, dir.root()).first() {
-        tracing::warn!(%error, "cannot remove unused files of version 0.4.0; delete them by hand");
-    }
 }
 
 /// Makes room on a full disk: removes the files that a leader's history replaced more than a day ago.

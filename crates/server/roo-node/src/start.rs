@@ -35,7 +35,7 @@ use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
 use crate::cleanup::{
-    clean_up_after, kept_upto, log_lost_writes, make_room, remove_obsolete_files,
+    clean_up_after, kept_upto, log_lost_writes, make_room,
 };
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
@@ -271,12 +271,11 @@ impl LoadedNode {
         }
     }
 
-    /// Removes obsolete files, checks for free space, and records this start in `roo.meta`.
+    /// Checks for free space, and records this start in `roo.meta`.
     ///
     /// # Errors
     /// If the disk fails in another way than by being full.
     pub fn finish(self, tree: TreeSummary) -> Result<(Node, StorageWorker), StoreError> {
-        remove_obsolete_files(self.disk.as_ref(), &self.dir);
         let (disk, dir) = (self.disk.as_ref(), &self.dir);
         let may_write = self.opened.needs_space.is_none();
         let min_free_bytes = self.config.min_free_bytes;

@@ -27,7 +27,6 @@
 //! - [`log_location`][]: which directories belong together
 //! - [`space`][]: how much free space a server needs
 //! - [`retention`][]: purging old files; [`rewriting`]: encrypting or decrypting existing ones
-//! - [`obsolete_files`][]: removing directories of version 0.4.0
 //! - [`small_file`][]: replacing small files atomically
 //! - [`mailbox`][]: messages from `roo recover`; [`retirement`]: emptying a directory for it
 //! - `aligned_buffer`: memory for direct I/O
@@ -52,7 +51,6 @@ pub mod log_location;
 pub mod mailbox;
 pub mod meta;
 mod metadata_file;
-pub mod obsolete_files;
 pub mod overlay_disk;
 pub mod predecessors;
 pub mod recovery;

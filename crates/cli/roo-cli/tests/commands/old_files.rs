@@ -14,23 +14,14 @@ fn files_of(version: &str) -> PathBuf {
 }
 
 #[test]
-fn data_directories_of_all_releases_open_and_lose_only_their_obsolete_files() {
+fn data_directories_of_version_0_5_0_open() {
     let key = format!("encryption.keyCommand=echo {:064}\n", 1);
-    for version in ["0.4.0", "0.5.0"] {
-        for (name, settings) in [("member", ""), ("encrypted", &key)] {
-            let dir = configured(settings);
-            copy(&files_of(version).join(name), &dir.path().join("data"));
-            let obsolete = ["data/changes", "data/console-undo"].map(|it| dir.path().join(it));
-            if version == "0.4.0" {
-                std::fs::create_dir(&obsolete[1]).unwrap();
-                std::fs::write(obsolete[1].join("snapshot.1d"), "").unwrap();
-                assert!(obsolete.iter().all(|it| it.exists()));
-            }
-            let server = Server::of(dir.path());
-            let mut get = command(&server.address.to_string(), dir.path(), &args("get /app"));
-            Output::of(&mut get).assert_out(&format!("{:0300}", 29));
-            assert!(!obsolete.iter().any(|it| it.exists()), "{version}/{name}");
-        }
+    for (name, settings) in [("member", ""), ("encrypted", &key)] {
+        let dir = configured(settings);
+        copy(&files_of("0.5.0").join(name), &dir.path().join("data"));
+        let server = Server::of(dir.path());
+        let mut get = command(&server.address.to_string(), dir.path(), &args("get /app"));
+        Output::of(&mut get).assert_out(&format!("{:0300}", 29));
     }
 }
 
