@@ -29,7 +29,7 @@ const HELP: &str = "cargo xtask COMMAND
   ci [--all] [STEP ...]    run the checks for a submission, or with --all, the nightly run
   fix                      format the code and apply the lints' fixes
   tidy                     check the rules that no lint knows
-  gen [--check]            generate code from peer.proto
+  gen                      update everything that is generated: code, reference pages, tables and charts
   sim [--seeds N] [--seed S] [--minutes M] [--injected-bugs [--check]]
                            simulate ensembles with faults (docs/internals/simulation.md)
   coverage                 measure which lines the simulator reaches (docs/internals/search.md)
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
         "ci-step" => ci::step(rest),
         "cross" => cross::run(rest),
         "fix" => fix(),
-        "gen" => generate(rest),
+        "gen" => generate(),
         "tidy" => tidy::run(),
         "interop" => interop(rest),
         "chaos" | "spec" => interop(&arguments),
@@ -144,11 +144,31 @@ pub(crate) fn output(program: &str, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
-/// Runs the code generator.
-pub(crate) fn generate(arguments: &[impl AsRef<str>]) -> Result<()> {
-    let mut call = vec!["run", "--quiet", "--package=codegen", "--"];
-    call.extend(arguments.iter().map(AsRef::as_ref));
-    run("cargo", &call, &[])
+/// Runs the generator of the code for `peer.proto`.
+pub(crate) fn codegen(arguments: &[&str]) -> Result<()> {
+    let call = ["run", "--quiet", "--package=codegen", "--"];
+    run("cargo", &[&call, arguments].concat(), &[])
+}
+
+/// Updates all generated files. Most belong to a test whose name ends with `up_to_date`.
+fn generate() -> Result<()> {
+    codegen(&[])?;
+    run(
+        "cargo",
+        &["run", "--quiet", "--package=performance", "--", "draw"],
+        &[],
+    )?;
+    let update = [("UPDATE_EXPECT", "1")];
+    run(
+        "cargo",
+        &["test", "--quiet", "--lib", "--bins", "up_to_date"],
+        &update,
+    )?;
+    run(
+        release::text(&std::env::current_exe()?)?,
+        &["ci-step", "docs", "--all"],
+        &update,
+    )
 }
 
 fn fix() -> Result<()> {

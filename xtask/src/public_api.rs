@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::{build, root};
 
 const LIST: &str = "crates/client/roo-client/public-api.txt";
 
-/// Needs the documentation with all features. With `UPDATE_EXPECT=1`, it rewrites the list.
+/// Needs the documentation with all features. `cargo xtask gen` rewrites the list.
 pub(crate) fn check() -> Result<()> {
     let (dir, mut actual) = (build::program("doc", "roo_client"), BTreeSet::new());
     let index = fs::read_to_string(dir.join("all.html"))?;
@@ -26,17 +26,7 @@ pub(crate) fn check() -> Result<()> {
             actual.extend(declarations(&page).map(|it| format!("{name}: {it}\n")));
         }
     }
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        return Ok(fs::write(root().join(LIST), String::from_iter(actual))?);
-    }
-    let expected = fs::read_to_string(root().join(LIST))?;
-    let expected = BTreeSet::from_iter(expected.split_inclusive('\n').map(str::to_owned));
-    expected.difference(&actual).for_each(|it| print!("- {it}"));
-    actual.difference(&expected).for_each(|it| print!("+ {it}"));
-    ensure!(
-        actual == expected,
-        "the API differs from {LIST}. If you intend that, run `UPDATE_EXPECT=1 cargo xtask ci --all docs`"
-    );
+    expect_test::expect_file![root().join(LIST)].assert_eq(&String::from_iter(actual));
     Ok(())
 }
 

@@ -1,6 +1,5 @@
 //! Known bugs, put back into our code one at a time: the simulator can't rule out a bug that it
-//! doesn't find. The results are in the table in docs/internals/simulation.md, which also records
-//! the seed that reveals each bug.
+//! doesn't find. [`table`] records the seed that reveals each bug.
 
 pub mod table;
 

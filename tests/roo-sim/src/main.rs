@@ -282,9 +282,9 @@ fn injected_bugs(arguments: &Arguments) -> ExitCode {
     use roo_sim::injected_bugs::{BUGS, hunt, table};
     let crate_dir = std::env::var("CARGO_MANIFEST_DIR");
     let crate_dir = crate_dir.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
-    let path = format!("{crate_dir}/../../docs/internals/simulation.md");
-    let page = std::fs::read_to_string(&path).unwrap_or_default();
-    let known = table::read(&page);
+    let path = format!("{crate_dir}/injected-bugs.tsv");
+    let recorded = std::fs::read_to_string(&path).unwrap_or_default();
+    let known = table::read(&recorded);
     let seeds = arguments.seeds.unwrap_or(10_000);
     let found = Mutex::new(vec![None; BUGS.len()]);
     in_parallel(arguments.jobs(), |at| {
@@ -302,21 +302,16 @@ fn injected_bugs(arguments: &Arguments) -> ExitCode {
         Some(())
     });
     let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let Some(renewed) = table::write(&page, &found) else {
-        eprintln!("{path} has no table of bugs");
-        return ExitCode::FAILURE;
-    };
-    if renewed == page {
-        println!("the table in docs/internals/simulation.md is up to date");
+    let renewed = table::write(&found);
+    if renewed == recorded {
+        println!("{path} is up to date");
     } else if arguments.check {
-        println!(
-            "the table in docs/internals/simulation.md is out of date: run cargo xtask sim --injected-bugs"
-        );
+        println!("{path} is out of date: run cargo xtask sim --injected-bugs");
     } else if let Err(error) = std::fs::write(&path, renewed) {
         eprintln!("write {path}: {error}");
         return ExitCode::FAILURE;
     } else {
-        println!("wrote the table in docs/internals/simulation.md");
+        println!("wrote {path}; now run cargo xtask gen");
     }
     ExitCode::from(u8::from(found.iter().any(Option::is_none)))
 }

@@ -178,7 +178,7 @@ pub(super) static STEPS: &[Step] = &[
     })
     .group(Group::Background),
     nightly("release", &[], |tier| optimised_program(tier).map(drop)).group(Group::Background),
-    nightly("generated code", &[], |_| crate::generate(&["--check"])).group(Group::Background),
+    nightly("generated code", &[], |_| crate::codegen(&["--check"])).group(Group::Background),
     nightly("specification", TLC, |_| specification()).group(Group::Background),
     nightly("workflows", &[&ACTIONLINT], |_| {
         crate::run("actionlint", &[], &[])

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use jiff::Timestamp;
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -82,16 +83,19 @@ pub fn table<const N: usize>(
     let mut widths = [0; N];
     for row in &all {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
+            *width = cell.width().max(*width);
         }
     }
     let mut out = String::new();
     for row in &all {
         let cells = row.iter().zip(widths).enumerate();
         let line: Vec<String> = cells
-            .map(|(at, (cell, width))| match numeric.contains(&at) {
-                true => format!("{cell:>width$}"),
-                false => format!("{cell:<width$}"),
+            .map(|(at, (cell, width))| {
+                let padding = " ".repeat(width - cell.width());
+                match numeric.contains(&at) {
+                    true => padding + cell,
+                    false => format!("{cell}{padding}"),
+                }
             })
             .collect();
         out.push_str(line.join("  ").trim_end());
@@ -309,5 +313,12 @@ mod tests {
         // A broken connection to a server is a real error.
         let lost = anyhow::Error::from(io::Error::from(ErrorKind::BrokenPipe));
         assert_eq!(Failure::from(lost).exit.code(), 1);
+    }
+
+    #[test]
+    fn wide_characters_keep_columns_aligned() {
+        let rows = [["\u{9501}\u{9501}", "1"], ["lock", "2"]].map(|row| row.map(String::from));
+        let text = table(["name", "n"], rows.into_iter(), 1..2);
+        assert_eq!(text, "name  n\n\u{9501}\u{9501}  1\nlock  2\n");
     }
 }

@@ -565,14 +565,7 @@ mod tests {
             env!("CARGO_MANIFEST_DIR"),
             "/../../../docs/book/src/reference/configuration.md"
         );
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            std::fs::write(path, page()).unwrap();
-        }
-        let committed = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(
-            committed == page(),
-            "run UPDATE_EXPECT=1 cargo test -p roo-config"
-        );
+        expect_test::expect_file![path].assert_eq(&page());
     }
 
     /// Checks that each key of a table accepts the default shown on the page.

@@ -34,9 +34,7 @@ use roo_store::store::Store;
 use roo_zab::Zab;
 use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 
-use crate::cleanup::{
-    clean_up_after, kept_upto, log_lost_writes, make_room,
-};
+use crate::cleanup::{clean_up_after, kept_upto, log_lost_writes, make_room};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
 use crate::config::NodeConfig;

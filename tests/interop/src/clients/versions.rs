@@ -132,52 +132,16 @@ fn compare(setting: Setting, newer: &[Response], older: &[Response]) -> Result<O
         "tests/interop/clients/shell/versions/{}.txt",
         setting.name()
     ));
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs::write(&file, &differences)?;
-    }
-    let expected = fs::read_to_string(&file).unwrap_or_default();
-    let failed = differing(&expected, &differences);
-    for line in &failed {
-        println!("FAIL {line}");
-    }
+    expect_test::expect_file![file].assert_eq(&differences);
     Ok(Outcome {
         client: "commands",
         setting,
-        passed: older.len().saturating_sub(failed.len()),
-        failed: Ok(failed.len()),
+        passed: older.len(),
+        failed: Ok(0),
     })
 }
 
 fn indent(text: &str) -> String {
     let lines: Vec<String> = text.lines().map(|line| format!("    {line}")).collect();
     lines.join("\n")
-}
-
-/// The entries that only one of the two texts contains.
-fn differing<'a>(expected: &'a str, found: &'a str) -> Vec<String> {
-    let entries = |text: &'a str| -> Vec<&'a str> {
-        let entries = text.split("> ").map(str::trim_end);
-        entries.filter(|entry| !entry.is_empty()).collect()
-    };
-    let (expected, found) = (entries(expected), entries(found));
-    let missing = expected.iter().filter(|entry| !found.contains(entry));
-    let new = found.iter().filter(|entry| !expected.contains(entry));
-    missing
-        .map(|entry| format!("expected, and not so: {entry}"))
-        .chain(new.map(|entry| format!("not expected: {entry}")))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_difference_that_is_not_expected_is_named() {
-        let expected = "> a\n    1\n> b\n    2\n";
-        assert!(differing(expected, expected).is_empty());
-        let found = differing(expected, "> b\n    3\n> a\n    1\n");
-        let named = ["expected, and not so: b\n    2", "not expected: b\n    3"];
-        assert_eq!(found, named);
-    }
 }

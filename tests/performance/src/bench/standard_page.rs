@@ -291,7 +291,7 @@ mod tests {
             assert!(
                 read(PAGE).unwrap().contains(&expected)
                     && read(&section.chart_path()) == section.svg,
-                "{PAGE} or a chart is out of date: run cargo run -p performance -- draw"
+                "{PAGE} or a chart is out of date: run cargo xtask gen"
             );
         }
     }

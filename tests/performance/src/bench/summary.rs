@@ -255,7 +255,7 @@ mod tests {
     fn the_book_and_the_readmes_show_the_recorded_results() {
         let record = Record::read().unwrap();
         let read = |name: &str| fs::read_to_string(root().join(name)).unwrap();
-        let stale = "is out of date: run cargo run -p performance -- draw";
+        let stale = "is out of date: run cargo xtask gen";
         assert!(read(PAGE).contains(&tables(&record)), "{PAGE} {stale}");
         for (name, content) in readmes_and_charts(&record).unwrap() {
             assert!(read(&name) == content, "{name} {stale}");

@@ -1,8 +1,7 @@
-//! The table of [`BUGS`] in docs/internals/simulation.md.
+//! The file `injected-bugs.tsv`, which has a line for each of [`BUGS`] that was found: its name, the seed and
+//! the violated property. `cargo xtask gen` copies it to the table in docs/internals/simulation.md.
 
 use super::BUGS;
-
-const HEAD: &str = "| bug | what is put back | seed | found by |";
 
 /// How a bug was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,73 +12,53 @@ pub struct Detection {
     pub rule: String,
 }
 
-/// How each of [`BUGS`] was found, according to the page; `None` if the page doesn't know.
-pub fn read(page: &str) -> Vec<Option<Detection>> {
-    let rows = page.lines().skip_while(|line| *line != HEAD);
-    let rows: Vec<Vec<&str>> = rows
-        .take_while(|line| line.starts_with('|'))
-        .map(|line| line.split('|').map(str::trim).collect())
-        .collect();
+/// How each of [`BUGS`] was found; `None` if the file doesn't know.
+pub fn read(text: &str) -> Vec<Option<Detection>> {
     let found = |name: &str| {
-        let row = rows.iter().find(|row| row.get(1) == Some(&name))?;
-        let seed = row.get(3)?.parse().ok()?;
-        let rule = (*row.get(4)?).to_owned();
-        Some(Detection { seed, rule })
+        let mut rows = text.lines().filter_map(|line| line.split_once('\t'));
+        let (seed, rule) = rows.find(|row| row.0 == name)?.1.split_once('\t')?;
+        Some(Detection {
+            seed: seed.parse().ok()?,
+            rule: rule.into(),
+        })
     };
     BUGS.iter().map(|bug| found(bug.name)).collect()
 }
 
-/// The page with a new table, or `None` if it has no table to replace.
-pub fn write(page: &str, found: &[Option<Detection>]) -> Option<String> {
-    let (before, rest) = page.split_once(HEAD)?;
-    let after = rest.split_once("\n\n").map_or("", |(_, after)| after);
-    let mut table = format!("{HEAD}\n|---|---|---|---|\n");
-    for (bug, found) in BUGS.iter().zip(found) {
-        let (seed, rule) = found.as_ref().map_or_else(
-            || ("not found".to_owned(), ""),
-            |found| (found.seed.to_string(), found.rule.as_str()),
-        );
-        table.push_str(&format!(
-            "| {} | {} | {seed} | {rule} |\n",
-            bug.name, bug.what
-        ));
-    }
-    Some(format!("{before}{table}\n{after}"))
+/// The inverse of [`read`].
+pub fn write(found: &[Option<Detection>]) -> String {
+    let rows = BUGS.iter().zip(found).filter_map(|(bug, found)| {
+        let Detection { seed, rule } = found.as_ref()?;
+        Some(format!("{}\t{seed}\t{rule}\n", bug.name))
+    });
+    rows.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn page() -> String {
+    const HEAD: &str = "| bug | what is put back | seed | found by |\n|---|---|---|---|\n";
+
+    #[test]
+    fn every_bug_has_a_seed_and_the_page_is_up_to_date() {
+        let text = include_str!("../../injected-bugs.tsv");
+        let found = read(text);
+        assert_eq!(write(&found), text);
+        let rows = BUGS.iter().zip(found).map(|(bug, found)| {
+            let Detection { seed, rule } = found.expect("run cargo xtask sim --injected-bugs");
+            format!("| {} | {} | {seed} | {rule} |\n", bug.name, bug.what)
+        });
         let path = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../../docs/internals/simulation.md"
         );
-        std::fs::read_to_string(path).unwrap()
-    }
-
-    #[test]
-    fn the_page_lists_every_bug_with_its_seed() {
-        let page = page();
-        let found = read(&page);
-        assert!(
-            found.iter().all(Option::is_some) && write(&page, &found).as_ref() == Some(&page),
-            "docs/internals/simulation.md is out of date: run cargo xtask sim --injected-bugs"
+        let (page, rows) = (
+            std::fs::read_to_string(path).unwrap(),
+            String::from_iter(rows),
         );
-    }
-
-    #[test]
-    fn only_the_table_changes() {
-        let page = page();
-        let mut found = read(&page);
-        found[1] = Some(Detection {
-            seed: 4711,
-            rule: "something new".to_owned(),
-        });
-        let changed = write(&page, &found).unwrap();
-        assert_eq!(read(&changed), found);
-        let differs = page.lines().zip(changed.lines()).filter(|(a, b)| a != b);
-        assert_eq!(differs.count(), 1);
+        let (before, rest) = page.split_once(HEAD).unwrap();
+        let after = rest.split_once("\n\n").map_or("", |(_, after)| after);
+        expect_test::expect_file![path].assert_eq(&format!("{before}{HEAD}{rows}\n{after}"));
     }
 }

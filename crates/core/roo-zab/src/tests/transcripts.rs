@@ -24,14 +24,7 @@ fn check(name: &str) {
         .join(format!("{name}.txt"));
     let written = fs::read_to_string(&path).unwrap();
     let happened = play(&written);
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs::write(&path, happened).unwrap();
-    } else {
-        assert!(
-            written == happened,
-            "{name} went another way; UPDATE_EXPECT=1 writes it down:\n{happened}"
-        );
-    }
+    expect_test::expect_file![path].assert_eq(&happened);
 }
 
 fn play(script: &str) -> String {

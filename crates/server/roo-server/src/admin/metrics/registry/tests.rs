@@ -174,14 +174,7 @@ fn the_page_is_up_to_date() {
         env!("CARGO_MANIFEST_DIR"),
         "/../../../docs/book/src/reference/metrics.md"
     );
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs::write(path, page()).unwrap();
-    }
-    let committed = fs::read_to_string(path).unwrap_or_default();
-    assert!(
-        committed == page(),
-        "run UPDATE_EXPECT=1 cargo test -p roo-server"
-    );
+    expect_test::expect_file![path].assert_eq(&page());
 }
 
 #[test]
