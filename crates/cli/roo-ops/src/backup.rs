@@ -280,7 +280,10 @@ fn check_parts(source: &BackupSource, backup: &ContinuousBackup, out: &mut Outpu
             Err(error) if is_damage(&error) => {
                 is_intact = false;
                 let (error, from) = (Failure::from(error).text, terminal::utc(span.from.time.0));
-                let text = format!("DAMAGED: the data from {}, {from}: {error}", span.from.zxid);
+                let text = format!(
+                    "DAMAGED: the part that begins at {}, {from}: {error}",
+                    span.from.zxid
+                );
                 let zxid = span.from.zxid.to_string();
                 out.result(text, &json!({ "snapshot": zxid, "error": error }))?;
             }

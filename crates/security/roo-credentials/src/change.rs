@@ -70,20 +70,27 @@ pub struct Changed {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AddClient { id, client, .. } => {
+            Self::AddClient { id, client, renews } => {
                 let kind = if client.is_operator {
                     "operator"
                 } else {
                     "client"
                 };
                 let (id, name) = (short_id(id), client.name().escape_debug());
-                write!(f, "issued the certificate {id} for the {kind} {name}")
+                write!(f, "issued the certificate {id} for the {kind} {name}")?;
+                renews.iter().try_for_each(|old| {
+                    write!(f, ", which renews {}", short_id(old).escape_debug())
+                })
             }
             Self::AddCa { ca, .. } => write!(f, "added CA {}", ca.generation),
             Self::RetireCas { before } => write!(f, "retired the CAs before CA {before}"),
             Self::Revoke { name } => write!(f, "revoked {}", name.escape_debug()),
             Self::MarkSaved { .. } => write!(f, "saved the CA and the list of credentials"),
-            Self::AddToken { uses, .. } => write!(f, "created a join token for up to {uses} hosts"),
+            Self::AddToken { uses, .. } => write!(
+                f,
+                "created a join token for {}",
+                roo_units::count(usize::from(*uses), "host")
+            ),
             Self::RevokeToken { id } => write!(f, "revoked the join token {id}"),
         }
     }
@@ -174,6 +181,12 @@ impl Registry {
             return self
                 .revoke_host(name, members)
                 .unwrap_or_else(|| self.revoke_name(name));
+        }
+        if found
+            .keys()
+            .all(|id| self.clients.get(id).is_some_and(|it| it.is_revoked))
+        {
+            return Ok("it was already revoked".into());
         }
         let more = match found.values().any(|it| it.is_operator) {
             true => ", and all join tokens. Check `roo cert list` for entries that you don't know",

@@ -50,7 +50,10 @@ pub enum BackupError {
         mark: String,
     },
     /// An object's content doesn't match the digest or the zxids in its name.
-    #[error("{object} is damaged: {what}; restore another point in time, or copy the object again")]
+    #[error(
+        "{object} is damaged: {what}; restore another point in time or, if it's a snapshot, remove it to \
+         begin at an earlier one"
+    )]
     Damaged {
         /// The object.
         object: String,

@@ -207,7 +207,7 @@ pub(super) fn save(host: &HostDir, target: &Path, out: &mut Output) -> Result<()
     ensure!(
         is_earlier_copy || fs::read_dir(target)?.next().is_none(),
         Failure::usage(format!(
-            "{name} isn't empty, and no earlier copy of this ensemble; name a new directory"
+            "{name} is neither empty nor an earlier copy of this ensemble; name a new directory"
         ))
     );
     let keys = host.ca_keys(&registry);

@@ -81,6 +81,7 @@ fn a_revocation_ends_connections_and_reaches_a_server_that_was_down() {
     a.run("cert revoke ap")
         .refused(1, "there is no certificate for ap");
     a.run("cert revoke app").assert_out("revoked 1 certificate");
+    b.run("cert revoke app").assert_out("already revoked");
     second.await_log("disconnected the client CN=app");
     second.await_log("its certificate is revoked (subject: CN=app)");
     c.shuts_out(
