@@ -160,6 +160,14 @@ impl Life {
         self.renew_if_due(week)?;
         if replaces_ca {
             self.hosts.roo("cert rotate finish --force")?;
+            for server in (0..3).map(|index| self.hosts.address(index)) {
+                let operator = self.hosts.all[0].dir.join("client.cfg");
+                let line = format!(
+                    "--client-configuration {} -s {server} --connect-timeout=1s ls /",
+                    operator.display()
+                );
+                WAIT.until_ok("the server uses the new CA", || self.hosts.roo(&line))?;
+            }
         }
         Ok(())
     }

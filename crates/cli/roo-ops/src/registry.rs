@@ -35,7 +35,13 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     arguments: &[(&str, &str)],
 ) -> Result<T> {
     client.sync("/").await?;
-    let answer = client.admin(command, arguments).await.map_err(explain)?;
+    // Whoever is about to be revoked may be filling the server's queue.
+    let attempt = async || match client.admin(command, arguments).await {
+        Err(error) if *error.kind() == ErrorKind::Throttled => Ok(None),
+        answer => answer.map(Some).map_err(explain),
+    };
+    let busy = || Failure::failed("the server is too busy; try another one with --server");
+    let answer = poll(attempt).await?.ok_or_else(busy)?;
     let link = ServerLink {
         server: NamedServer::from_address("the server".into()),
         client: client.clone(),

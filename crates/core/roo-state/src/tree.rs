@@ -362,11 +362,15 @@ impl Tree {
     /// The result of getAllChildrenNumber. Java stores the root under both "" and "/", which
     /// affects the counts for these two paths.
     pub(crate) fn descendants(&self, path: &str) -> usize {
-        match path {
+        let all = match path {
             "" => self.live,
             "/" => self.live - 1,
             _ => self.find(path).map_or(0, |id| self.descendant_totals(id).0),
-        }
+        };
+        let hidden = self
+            .private
+            .filter(|_| matches!(path, "" | "/" | "/zookeeper" | path::CONFIG));
+        all.saturating_sub(hidden.map_or(0, |id| 1 + self.descendant_totals(id).0))
     }
 
     /// The number of nodes below a node, at any depth, and the total size of their data.

@@ -66,6 +66,17 @@ pub struct Changed {
     pub token: u32,
 }
 
+impl Change {
+    /// Whether only a host may ask for it. The commands for these need the CA's key, or check the other servers.
+    #[must_use]
+    pub const fn needs_host(&self) -> bool {
+        !matches!(
+            self,
+            Self::Revoke { .. } | Self::AddToken { .. } | Self::RevokeToken { .. }
+        )
+    }
+}
+
 /// What was done, for the event that follows the operator's name.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -102,7 +113,26 @@ pub fn short_id(id: &str) -> &str {
     id.get(..ID_LENGTH).unwrap_or(id)
 }
 
+fn revoked_name(subject: String, ca_generation: u32) -> Client {
+    Client {
+        subject,
+        ca_generation,
+        is_revoked: true,
+        ..Client::default()
+    }
+}
+
 impl Registry {
+    /// Whether a revocation is about a certificate that a host has recorded, or about a short name. Others
+    /// would only take up room.
+    pub(crate) fn accepts_revocation(&self, id: &str, client: &Client) -> bool {
+        let ca = self.ca_without_records().map(|it| it.generation);
+        let is_name = client.subject.len() <= MAX_NAME_BYTES + "CN=".len()
+            && id.len() == hash("").len()
+            && ca.is_some_and(|ca| *client == revoked_name(client.subject.clone(), ca));
+        is_name || client.signer(id, self).is_some()
+    }
+
     /// Checks a [`Change::AddClient`].
     ///
     /// # Errors
@@ -235,16 +265,12 @@ impl Registry {
         {
             return Err("too many unknown names are revoked; replace the CA instead".into());
         }
-        let client = Client {
-            subject: if name.contains('=') {
-                name.to_owned()
-            } else {
-                format!("CN={name}")
-            },
-            ca_generation: ca.generation,
-            is_revoked: true,
-            ..Client::default()
+        let subject = if name.contains('=') {
+            name.to_owned()
+        } else {
+            format!("CN={name}")
         };
+        let client = revoked_name(subject, ca.generation);
         self.clients.insert(hash(name), client);
         self.next_revision();
         Ok("no client has used this name yet, so check its spelling; its older certificates are now refused".into())

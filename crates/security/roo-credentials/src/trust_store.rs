@@ -107,6 +107,15 @@ impl Report {
 }
 
 impl Login {
+    /// Whether `registry` admits this certificate, and if so, whether it's a host's.
+    ///
+    /// # Errors
+    /// With the reason for a refusal.
+    pub fn check(&self, registry: &Registry) -> Result<bool, ClientRefusal> {
+        registry.check_client(&self.certificate, self.record.as_ref())?;
+        Ok(registry.hosts.contains_key(&self.certificate.key_id))
+    }
+
     /// Whether the connection must not be served any more.
     #[must_use]
     pub fn is_revoked(&self) -> bool {
@@ -134,6 +143,10 @@ impl TrustStore {
                 me.0
             )));
         }
+        // An operator could write any revocation into the node of version 0.5.0.
+        let mut clients = std::mem::take(&mut registry.clients);
+        clients.retain(|id, it| !it.is_revoked || registry.accepts_revocation(id, it));
+        registry.clients = clients;
         registry
             .earlier_members
             .entry(me.0)

@@ -78,7 +78,7 @@ pub(crate) struct Console {
     gateway: Arc<Gateway>,
     /// This server's metrics for the last 24 hours.
     recorder: Recorder,
-    commands: std::sync::OnceLock<std::io::Result<commands::CommandQueue>>,
+    commands: commands::CommandQueues,
     request_rates: RequestRates,
     load: LoadRecorder,
     lock_acquisitions: AcquisitionCache,
@@ -99,7 +99,7 @@ impl Console {
             dir: Arc::clone(&admin.dir),
             gateway,
             recorder: Recorder::default(),
-            commands: std::sync::OnceLock::new(),
+            commands: commands::CommandQueues::default(),
             request_rates: RequestRates::default(),
             load: LoadRecorder::default(),
             lock_acquisitions: AcquisitionCache::default(),

@@ -149,6 +149,8 @@ pub struct ConsoleCommand {
     pub name: String,
     pub arguments: BTreeMap<String, String>,
     pub caller: local::Origin,
+    /// The caller's certificate, in an ensemble of `roo init`.
+    pub certificate: Option<Arc<roo_credentials::trust_store::Login>>,
     /// Sends the response as JSON, or an error for the operator.
     pub reply: Box<dyn FnOnce(Result<String, String>) + Send>,
 }

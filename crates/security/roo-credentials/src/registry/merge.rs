@@ -33,14 +33,19 @@ impl Registry {
             },
         );
         (self.cas, self.hosts) = (cas, hosts);
-        // A revocation only takes access away, so it needs no signature.
+        // A revocation only takes access away, so it also counts if a removed host has signed the record.
         for (id, theirs) in other.clients.iter().filter(|(_, it)| it.is_revoked) {
-            let own = self.clients.entry(id.clone()).or_insert(theirs.clone());
-            own.last_used = own.last_used.max(theirs.last_used);
-            own.is_revoked = true;
+            if self.clients.contains_key(id) || self.accepts_revocation(id, theirs) {
+                let own = self.clients.entry(id.clone()).or_insert(theirs.clone());
+                own.last_used = own.last_used.max(theirs.last_used);
+                own.is_revoked = true;
+            }
         }
         let mut clients = std::mem::take(&mut self.clients);
-        clients.retain(|_, it| self.trusts_ca(it.ca_generation));
+        clients.retain(|_, it| {
+            let has_signer = it.expires_at == 0 || self.hosts.contains_key(&it.signature.signer);
+            has_signer && self.trusts_ca(it.ca_generation)
+        });
         self.clients = clients;
         for (id, needs_key) in &mut self.earlier_members {
             *needs_key |= other.earlier_members.get(id) == Some(&true);

@@ -89,6 +89,27 @@ impl Nodes {
     }
 }
 
+/// The private nodes that no server would have created, children before their parents. Data from Apache
+/// ZooKeeper or version 0.5.0 can have any.
+#[must_use]
+pub fn foreign_paths(tree: &Tree) -> Vec<String> {
+    let Some(top) = tree.find(path::PRIVATE) else {
+        return Vec::new();
+    };
+    let tables = [REGISTRY, TOKENS, CLIENTS].map(|it| tree.find(it));
+    let mut foreign = Vec::new();
+    for id in std::iter::once(top).chain(tree.descendant_ids(top)) {
+        let is_table = id == top || tables.contains(&Some(id));
+        let is_entry = tree.parent(id).is_some_and(|it| tables.contains(&Some(it)));
+        // An ephemeral node can't have children, so it's no use as a table.
+        if (!is_table && !is_entry) || (tree.num_children(id) == 0 && tree.owner(id) != 0) {
+            foreign.push(tree.path_of(id));
+        }
+    }
+    foreign.reverse();
+    foreign
+}
+
 /// The path of a certificate's node.
 #[must_use]
 pub fn client_path(fingerprint: &str) -> String {

@@ -111,6 +111,17 @@ fn neither_the_key_of_the_ca_nor_a_planted_registry_gives_a_login() {
         .unwrap();
     let (id, planted_ca) = planted.trusted_cas()[1];
     assert!(registry.accept_ca(id, planted_ca).is_err());
+    for (id, expires_at, length) in [("unsigned", 1, 1), ("long", 0, 60_000)] {
+        let subject = "x".repeat(length);
+        let revoked = Client {
+            subject,
+            expires_at,
+            ca_generation: 1,
+            is_revoked: true,
+            ..Client::default()
+        };
+        planted.clients.insert(hash(id), revoked);
+    }
     planted.earlier_members.insert(2, false);
     planted.revision = before.revision;
     registry.merge(&planted);
@@ -253,19 +264,23 @@ fn what_a_removed_host_tells_a_stale_server_neither_spreads_nor_stays() {
     }
 }
 
-/// The keys of six hosts, and a registry with the first three.
-static FOUNDED: LazyLock<(Vec<HostKey>, Registry)> = LazyLock::new(|| {
-    let (mut registry, _, first) = with_ca();
+/// The keys of six hosts, a registry with the first three, and the records of six clients.
+static FOUNDED: LazyLock<(Vec<HostKey>, Registry, Clients)> = LazyLock::new(|| {
+    let (mut registry, ca, first) = with_ca();
+    let certificates = (0..6).map(|name| sign(&ca, &name.to_string(), 0));
+    let recorded = certificates
+        .map(|it| (it.fingerprint.clone(), record(&it, false, &first)))
+        .collect();
     let mut keys = Vec::from([2, 3].map(|id| join(&mut registry, id, Some(&first))));
     keys.insert(0, first);
     keys.extend([(); 3].map(|()| HostKey::generate().unwrap()));
-    (keys, registry)
+    (keys, registry, recorded)
 });
 
 /// The copies of the first three hosts, after each has made changes and has merged other copies.
 fn copies() -> impl Strategy<Value = [Registry; 3]> {
     prop::collection::vec((0..3_usize, 0..6_u8, 0..6_u8), 0..16).prop_map(|steps| {
-        let (keys, founded) = &*FOUNDED;
+        let (keys, founded, recorded) = &*FOUNDED;
         let mut copies = [(); 3].map(|()| founded.clone());
         let mut has_joined = [true, true, true, false, false, false];
         for (at, action, number) in steps {
@@ -282,7 +297,7 @@ fn copies() -> impl Strategy<Value = [Registry; 3]> {
                         .unwrap();
                 }
                 1 => copy.revoke_hosts(|it| it.id == id),
-                2 => drop(copy.revoke(&number.to_string(), &renewals(6, 0..2), &[])),
+                2 => drop(copy.revoke(&number.to_string(), recorded, &[])),
                 3 => copy.follow_members(&members(id, &[1, 2, 3, id + 3]), false),
                 _ => copy.merge(&other),
             }

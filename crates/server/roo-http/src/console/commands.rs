@@ -1,11 +1,13 @@
 //! Runs the admin commands `events` and `undo`, which share their code with the console's pages, and
-//! `credentials_change`, which needs a session. They have a thread of their own, because a server may have no admin port.
+//! `credentials_change`, which needs a session. They have threads of their own, because a server may have no admin port.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use roo_credentials::change::CHANGE_COMMAND;
+use roo_credentials::trust_store::Login;
 use roo_proto::ids::Zxid;
 use roo_server::access::{Location, Port, Principal};
 use roo_server::shared::ConsoleCommand;
@@ -18,12 +20,50 @@ use super::{Console, ConsoleError, json};
 use crate::credentials::changes;
 
 const MAX_WAITING_COMMANDS: usize = 8;
+const MAX_WAITING_CHANGES: usize = 1024;
+const MAX_WAITING_CHANGES_PER_CERTIFICATE: usize = 16;
 
 /// The thread ends when this is dropped.
-pub(super) type CommandQueue = mpsc::Sender<(Arc<Console>, ConsoleCommand)>;
+type Queue = mpsc::Sender<(Arc<Console>, ConsoleCommand)>;
 
-fn start_thread() -> io::Result<CommandQueue> {
-    let (queue, mut commands): (CommandQueue, _) = mpsc::channel(MAX_WAITING_COMMANDS);
+/// Nobody may block the revocation of their own certificate. So changes of credentials have a queue of their
+/// own, of which each certificate only gets a small part.
+#[derive(Debug, Default)]
+pub(super) struct CommandQueues {
+    changes: OnceLock<io::Result<Queue>>,
+    others: OnceLock<io::Result<Queue>>,
+    /// The fingerprints of the callers in `changes`, once for each command.
+    callers: Mutex<Vec<Weak<String>>>,
+}
+
+impl CommandQueues {
+    /// Counts a command until its reply is sent or dropped. Returns false if the caller has too many.
+    fn admit(&self, command: &mut ConsoleCommand) -> bool {
+        let certificate = command.certificate.as_ref();
+        let caller = Arc::new(
+            certificate
+                .map(|it| it.certificate.fingerprint.clone())
+                .unwrap_or_default(),
+        );
+        let mut callers = self.callers.lock();
+        callers.retain(|it| it.strong_count() > 0);
+        let own = callers
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|it| *it == caller)
+            .count();
+        callers.push(Arc::downgrade(&caller));
+        let reply = std::mem::replace(&mut command.reply, Box::new(drop));
+        command.reply = Box::new(move |result| {
+            drop(caller);
+            reply(result);
+        });
+        own < MAX_WAITING_CHANGES_PER_CERTIFICATE
+    }
+}
+
+fn start_thread(capacity: usize) -> io::Result<Queue> {
+    let (queue, mut commands): (Queue, _) = mpsc::channel(capacity);
     let runtime = runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -36,6 +76,7 @@ fn start_thread() -> io::Result<CommandQueue> {
                     &command.name,
                     &command.arguments,
                     &user,
+                    command.certificate.as_deref(),
                 ));
                 (command.reply)(result.map_err(|error| error.to_string()));
             };
@@ -60,15 +101,27 @@ fn principal_of(caller: Origin) -> Principal {
 }
 
 impl Console {
-    pub(super) fn queue_command(self: &Arc<Self>, command: ConsoleCommand) -> Result<(), String> {
-        let queue = self
-            .commands
-            .get_or_init(start_thread)
+    pub(super) fn queue_command(
+        self: &Arc<Self>,
+        mut command: ConsoleCommand,
+    ) -> Result<(), String> {
+        let (queues, is_change) = (&self.commands, command.name == CHANGE_COMMAND);
+        let queue = match is_change {
+            true => queues
+                .changes
+                .get_or_init(|| start_thread(MAX_WAITING_CHANGES)),
+            false => queues
+                .others
+                .get_or_init(|| start_thread(MAX_WAITING_COMMANDS)),
+        };
+        let queue = queue
             .as_ref()
             .map_err(|error| format!("cannot start a thread: {error}"))?;
-        queue
-            .try_send((Arc::clone(self), command))
-            .map_err(|_| "too many commands are waiting: try again".into())
+        let is_queued = (!is_change || queues.admit(&mut command))
+            && queue.try_send((Arc::clone(self), command)).is_ok();
+        is_queued
+            .then_some(())
+            .ok_or_else(|| "too many commands are waiting: try again".into())
     }
 
     async fn execute(
@@ -76,6 +129,7 @@ impl Console {
         name: &str,
         arguments: &BTreeMap<String, String>,
         user: &Principal,
+        certificate: Option<&Login>,
     ) -> Result<String, ConsoleError> {
         let invalid =
             |name| ConsoleError::Invalid(format!("the argument {name} is missing or invalid"));
@@ -86,7 +140,13 @@ impl Console {
             let (change, trust) = change
                 .zip(self.config.pki.trust.as_ref())
                 .ok_or_else(|| invalid("change"))?;
-            let changed = changes::run((&self.shared, &self.gateway), trust, &change, user).await;
+            let changed = changes::run(
+                (&self.shared, &self.gateway),
+                trust,
+                &change,
+                (user, certificate),
+            )
+            .await;
             return Ok(json(
                 &changed.map_err(|it| ConsoleError::Failed(it.to_string()))?,
             ));

@@ -5,7 +5,7 @@ use roo_credentials::change::{Change, Changed};
 use roo_credentials::join::Tokens;
 use roo_credentials::registry::Registry;
 use roo_credentials::registry::nodes::{CLIENTS, Nodes, REGISTRY, TOKENS, client_path};
-use roo_credentials::trust_store::TrustStore;
+use roo_credentials::trust_store::{Login, TrustStore};
 use roo_gateway::Gateway;
 use roo_proto::ids::SessionId;
 use roo_server::access::Principal;
@@ -30,10 +30,29 @@ pub(crate) async fn run(
     (shared, gateway): (&Shared, &Gateway),
     trust: &TrustStore,
     change: &Change,
-    operator: &Principal,
+    (operator, certificate): (&Principal, Option<&Login>),
 ) -> Result<Changed, ChangeError> {
-    let result =
-        async { apply(shared, &nodes::connect(gateway).await?, trust, change).await }.await;
+    // The operator may have been revoked while the command has waited.
+    let authorize =
+        |registry: &Registry| match certificate.map_or(Ok(false), |it| it.check(registry)) {
+            Ok(false) if change.needs_host() => Err(
+                "this only works on one of the ensemble's hosts, with its own credentials".into(),
+            ),
+            checked => checked
+                .map(drop)
+                .map_err(|it| format!("this operator is refused: {it}")),
+        };
+    let result = async {
+        apply(
+            shared,
+            &nodes::connect(shared, gateway).await?,
+            trust,
+            change,
+            authorize,
+        )
+        .await
+    }
+    .await;
     let outcome = if result.is_ok() {
         Outcome::Success
     } else {
@@ -66,9 +85,11 @@ async fn apply(
     client: &Client,
     trust: &TrustStore,
     change: &Change,
+    authorize: impl Fn(&Registry) -> Result<(), String>,
 ) -> Result<Changed, ChangeError> {
     let mut changed = Changed::default();
     enforce(shared, trust);
+    authorize(&trust.registry()).map_err(ChangeError::Refused)?;
     match change {
         Change::AddClient {
             id,
@@ -115,6 +136,8 @@ async fn apply(
             expires_at,
         } => {
             let add = |it: &mut Tokens, registry: &Registry| {
+                // A later revocation changes this registry's token key, and so ends the token.
+                authorize(registry)?;
                 it.add(
                     registry,
                     secret_hash,

@@ -59,7 +59,13 @@ impl<'a> Maintenance<'a> {
     pub(super) async fn run(&mut self, gateway: &Gateway) -> Result<(), ChangeError> {
         let (shared, trust) = (self.shared, self.trust);
         if !self.is_stored() {
-            update_registry(shared, &nodes::connect(gateway).await?, trust, |_| Ok(())).await?;
+            update_registry(
+                shared,
+                &nodes::connect(self.shared, gateway).await?,
+                trust,
+                |_| Ok(()),
+            )
+            .await?;
         }
         let review = Review {
             day: shared.clock.wall().0 / DAY_MS,
@@ -127,7 +133,7 @@ impl<'a> Maintenance<'a> {
                     .entries
                     .len();
         if has_expired || !writes.is_empty() {
-            let client = nodes::connect(gateway).await?;
+            let client = nodes::connect(self.shared, gateway).await?;
             nodes::write_all(&client, &writes).await?;
             if has_expired {
                 self.delete_expired_revocations(&client).await?;
@@ -168,7 +174,7 @@ impl<'a> Maintenance<'a> {
             }
         }
         if !writes.is_empty() {
-            nodes::write_all(&nodes::connect(gateway).await?, &writes).await?;
+            nodes::write_all(&nodes::connect(self.shared, gateway).await?, &writes).await?;
         }
         self.trust.mark_saved(&uses);
         Ok(())

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use roo_client::{Acl, Client, CreateOptions, ErrorKind, Multi, NodeKind, Result, Version};
-use roo_credentials::registry::nodes::{CLIENTS, Nodes, REGISTRY, TOKENS};
+use roo_credentials::registry::nodes::{CLIENTS, Nodes, REGISTRY, TOKENS, foreign_paths};
 use roo_gateway::{Caller, Gateway};
 use roo_proto::acl::Id;
 use roo_proto::path;
 use roo_server::access::SUPER;
+use roo_server::shared::Shared;
 use roo_state::access::SERVER;
 
-/// The most entries in one transaction.
-const BATCH: usize = 200;
+/// A transaction ends once it has this many bytes, far below `jute.maxbuffer`.
+const BATCH_BYTES: usize = 64 << 10;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -23,7 +24,7 @@ pub(crate) enum Write {
 }
 
 /// Opens a session for the server itself, which has seen all earlier writes.
-pub(crate) async fn connect(gateway: &Gateway) -> Result<Client> {
+pub(crate) async fn connect(shared: &Shared, gateway: &Gateway) -> Result<Client> {
     let caller = Caller {
         address: ([127, 0, 0, 1], 0).into(),
         ids: [Id::new(SUPER, ""), Id::new(SERVER, "")].into(),
@@ -31,6 +32,12 @@ pub(crate) async fn connect(gateway: &Gateway) -> Result<Client> {
     };
     let client = gateway.session(&caller, SESSION_TIMEOUT, None).await?;
     client.sync(path::PRIVATE).await?;
+    let foreign = foreign_paths(&shared.state.read().tree);
+    write_all(
+        &client,
+        &Vec::from_iter(foreign.into_iter().map(Write::Delete)),
+    )
+    .await?;
     for parent in [path::PRIVATE, REGISTRY, TOKENS, CLIENTS] {
         if client.exists(parent).await?.is_none() {
             match client.create(parent, [], options()).await {
@@ -61,8 +68,22 @@ fn with(multi: Multi, write: &Write) -> Multi {
     }
 }
 
+fn batches(writes: &[Write]) -> Vec<&[Write]> {
+    let mut bytes = 0;
+    let is_last = |write: &Write| {
+        bytes += match write {
+            Write::Create(path, data) | Write::Set(path, data) => path.len() + data.len(),
+            Write::Delete(path) => path.len(),
+        };
+        let is_full = bytes >= BATCH_BYTES;
+        bytes *= usize::from(!is_full);
+        is_full
+    };
+    writes.split_inclusive(is_last).collect()
+}
+
 pub(crate) async fn write_all(client: &Client, writes: &[Write]) -> Result<()> {
-    for batch in writes.chunks(BATCH) {
+    for batch in batches(writes) {
         client
             .multi(batch.iter().fold(Multi::default(), with))
             .await?;
@@ -89,8 +110,8 @@ pub(crate) async fn replace(client: &Client, parent: &str, old: &Nodes, new: &No
     writes.extend(removed.map(|name| Write::Delete(path(name))));
     let mut version = old.version.unwrap_or(0);
     // Even without entries to write, there is one transaction.
-    for batch in writes
-        .chunks(BATCH)
+    for batch in batches(&writes)
+        .into_iter()
         .chain(writes.is_empty().then_some(&[][..]))
     {
         let header = Multi::default().set(parent, &new.header, Version::Exactly(version));

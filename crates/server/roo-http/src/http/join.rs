@@ -92,7 +92,7 @@ async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusa
         .trust
         .as_ref()
         .ok_or_else(|| refused("it has no pki.dir"))?;
-    let client = nodes::connect(&backend.gateway)
+    let client = nodes::connect(shared, &backend.gateway)
         .await
         .map_err(unavailable)?;
     let stored = Nodes::read(&shared.state.read().tree, TOKENS);

@@ -102,6 +102,7 @@ pub(super) fn run_in_console(context: &mut Context, call: &Call) -> Result<Reply
     console.run_command(ConsoleCommand {
         name: call.command.clone(),
         arguments: call.arguments.0.clone().into_iter().collect(),
+        certificate: call.certificate.clone(),
         caller: Origin {
             address: user.address,
             ids: user.ids.to_vec(),

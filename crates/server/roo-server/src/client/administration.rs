@@ -113,6 +113,7 @@ impl ServeContext<'_> {
                     xid: header.xid,
                     session: conn.session,
                     principal: conn.principal(),
+                    certificate: conn.certificate_login.clone(),
                     command: request.command.into_owned(),
                     arguments: Arguments(arguments.collect()),
                 };
@@ -151,6 +152,8 @@ pub struct Call {
     pub xid: i32,
     pub session: SessionId,
     pub principal: Principal,
+    /// The caller's certificate, in an ensemble of `roo init`.
+    pub certificate: Option<Arc<roo_credentials::trust_store::Login>>,
     pub command: String,
     pub arguments: Arguments,
 }

@@ -4,8 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use roo_client::{Client, ClientTls, Options};
+use roo_credentials::change::{CHANGE_COMMAND, Change};
+use roo_credentials::hash;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::await_true;
+use tokio::task::JoinSet;
 
 use super::Host;
 use crate::support::{Background, Output};
@@ -328,6 +332,8 @@ fn no_client_writes_the_registry_or_stumbles_over_it() {
     let (app, private) = (a.client("client-app", &a), "/zookeeper/config/private");
     let walk = a.run(&format!("{app} ls -R /"));
     assert!(!walk.assert_code(0).out.contains(private));
+    let count = a.run(&format!("{app} getAllChildrenNumber /"));
+    assert_eq!(count.out.trim(), (walk.out.lines().count() - 1).to_string());
     a.run("setAcl -R / x509:CN=app:cdrwa").assert_code(0);
     for line in [
         format!("set {private}/registry x"),
@@ -360,6 +366,66 @@ fn a_full_tree_blocks_no_change_of_credentials() {
         "cert renew client-app.pem",
         "token create",
         "cert revoke app",
+    ] {
+        a.run(line).assert_code(0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_thief_is_revoked_and_keeps_no_token() {
+    let a = Host::new();
+    let _server = a.init();
+    a.run("cert client thief --operator").assert_code(0);
+    let tls = ClientTls::builder()
+        .with_trust_store(a.home.path().join("ca.pem"), None)
+        .with_key_store(a.home.path().join("client-thief.pem"), None);
+    let options = Options::default().with_tls(tls.build().unwrap());
+    let token = Change::AddToken {
+        secret_hash: hash("x"),
+        uses: 1,
+        expires_at: i64::MAX,
+    };
+    let token = serde_json::to_string(&token).unwrap();
+    let change =
+        async |client: &Client, json: &str| client.admin(CHANGE_COMMAND, &[("change", json)]).await;
+    let mut floods = JoinSet::new();
+    for _ in 0..24 {
+        let address = format!("127.0.0.1:{}", a.ports[0]);
+        let (client, token) = (
+            Client::connect(&address, options.clone()).await.unwrap(),
+            token.clone(),
+        );
+        if floods.is_empty() {
+            for json in [
+                r#"{"retire_cas":{"before":2}}"#,
+                r#"{"mark_saved":{"revision":9}}"#,
+            ] {
+                assert_contains(
+                    format!("{:?}", change(&client, json).await),
+                    "only works on one of",
+                );
+            }
+        }
+        floods.spawn(async move { while change(&client, &token).await.is_ok() {} });
+    }
+    a.run("cert revoke thief").assert_out("all join tokens");
+    floods.shutdown().await;
+    a.token("--uses 1");
+    assert_eq!(a.run("token list").assert_code(0).out.lines().count(), 2);
+}
+
+#[test]
+fn nodes_that_were_planted_in_restored_data_block_nothing() {
+    let a = Host::new();
+    // It has `x/y` below each table and beside them, from a server that didn't protect these nodes.
+    let snapshot = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/planted.snapshot");
+    let server = a.start(&format!("init --from-backup {snapshot}"));
+    server.await_out("  roo join");
+    for line in [
+        "cert client app",
+        "cert revoke app",
+        "token create",
+        "cert rotate begin",
     ] {
         a.run(line).assert_code(0);
     }
