@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Result;
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 
 /// The PEM files of a CA, of all servers on this machine, and of a client.
 pub(crate) struct Certificates {

@@ -2,8 +2,7 @@
 
 use std::io;
 
-use roo_zab::effect::TransferReason;
-use roo_zab::message::PeerState;
+use roo_zab::message::{PeerState, TransferReason};
 use roo_zab::{Event, Zab};
 
 use crate::invariants::is_quorum;

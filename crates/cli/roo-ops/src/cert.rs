@@ -28,7 +28,8 @@ use roo_shell::connect::ConnectArguments;
 use roo_shell::failure::{Exit, Failure, exit_if_problems};
 use roo_shell::output::Output;
 use roo_shell::terminal;
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 use roo_tls::{Description, PasswordSource, StoreSettings, TlsSettings, describe};
 use serde_json::json;
 

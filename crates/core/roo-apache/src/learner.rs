@@ -12,16 +12,15 @@ use crc32fast::Hasher;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, SessionId, Zxid};
 use roo_proto::knob::Knob;
-use roo_proto::op_code;
 use roo_proto::quorum::content::{self, LearnerInfo, LearnerRequest, Revalidate, RevalidateReply};
 use roo_proto::quorum::packet::{Packet, PacketDecoder, PacketKind};
 use roo_proto::quorum::snapshot_stream::SnapshotScanner;
 use roo_proto::recovery::WitnessedZxids;
-use roo_proto::txn;
+use roo_proto::{op_code, txn};
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
-use roo_zab::effect::TransferReason;
+use roo_zab::message::TransferReason;
 use roo_zab::{Message, PeerKind, Proposal};
 
 use crate::{TranslationError, Translator, copy_data, encode_packet};

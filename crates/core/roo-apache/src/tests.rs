@@ -12,8 +12,7 @@ use roo_proto::recovery::WitnessedZxids;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, proposal_of,
 };
-use roo_zab::RecoveryStatus;
-use roo_zab::{Message, PeerKind};
+use roo_zab::{Message, PeerKind, RecoveryStatus};
 
 use crate::{LeaderTranslator, LearnerTranslator, TranslationError, Translator, encode_packet};
 
@@ -374,7 +373,7 @@ fn each_side_accepts_only_the_other_sides_packets() {
     let transfer = PeerMessage::Zab(Message::CommitAndActivate {
         zxid: Zxid::ZERO,
         leader: ServerId(2),
-        reason: roo_zab::effect::TransferReason::Requested,
+        reason: roo_zab::message::TransferReason::Requested,
     });
     let sent = pair.leader.send(transfer, &mut bytes);
     assert_eq!(sent, Err(TranslationError::Untranslatable));

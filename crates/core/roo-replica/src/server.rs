@@ -9,8 +9,6 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use roo_zab::batch::{Batch, BatchBuilder};
-
 use roo_proto::connect::ConnectResponse;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::{ServerId, SessionId, Time, WallTime, Zxid};
@@ -18,8 +16,9 @@ use roo_proto::txn::{Txn, TxnDigest, TxnHeader};
 use roo_state::progress::Progress;
 use roo_state::state::State;
 use roo_zab::Zab;
+use roo_zab::batch::{Batch, BatchBuilder};
 use roo_zab::effect::FileEffect;
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 use roo_zab::message::LinkId;
 
 use crate::config::Config;

@@ -14,7 +14,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Zxid;
 use roo_proto::knob::Knob;
 
-use crate::message::Proposal;
+use crate::proposal::Proposal;
 
 /// The limits for a batch with several records. Each record keeps the whole buffer in memory.
 const MAX_BYTES: usize = 32 << 10;

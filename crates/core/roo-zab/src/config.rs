@@ -9,7 +9,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Recovering, WitnessedZxids};
 
-use crate::message::Proposal;
+use crate::proposal::Proposal;
 
 /// The operator's settings. Times are in milliseconds.
 #[derive(Clone, Debug)]

@@ -23,7 +23,7 @@ use roo_proto::recovery::{Cause, Position, Recovering, snapshot_may_lose_records
 use crate::batch::Batch;
 use crate::config::{Config, RecoveredState};
 use crate::effect::{Effect, FileEffect};
-use crate::event::EpochKind;
+use crate::epoch::EpochKind;
 use crate::history::Window;
 use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::message::{LinkId, Message};

@@ -14,8 +14,9 @@ use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Recovering, WitnessedZxids};
 
 use crate::batch::Batch;
-use crate::event::EpochKind;
-use crate::message::{LinkId, Message, Notification, Proposal};
+use crate::epoch::EpochKind;
+use crate::message::{LinkId, Message, Notification, TransferReason};
+use crate::proposal::Proposal;
 
 /// How a learner's lag affects its clients. See [`crate::Status::lag_ms`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,28 +29,6 @@ pub enum LagLevel {
     Long,
     /// The server's own disk has caused a long lag, so it serves no clients.
     DiskBound,
-}
-
-/// Why a leader hands over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum TransferReason {
-    Reconfiguration,
-    Requested,
-    Shutdown,
-    SlowDisk,
-    Priority,
-}
-
-impl fmt::Display for TransferReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Reconfiguration => "the membership has changed",
-            Self::Requested => "a leadership transfer was requested",
-            Self::Shutdown => "it is shutting down",
-            Self::SlowDisk => "its disk is slow or has stalled",
-            Self::Priority => "another server has a higher leaderPriority",
-        })
-    }
 }
 
 /// A handover that this server has completed.

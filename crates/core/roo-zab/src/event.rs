@@ -13,18 +13,10 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 
 use crate::batch::Batch;
-use crate::effect::TransferReason;
+use crate::epoch::EpochKind;
 use crate::forced_recovery::Order;
-use crate::message::{LinkId, Message, Notification, Proposal};
-
-/// The two epoch files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum EpochKind {
-    /// `acceptedEpoch`: the highest epoch that this server has accepted.
-    Accepted,
-    /// `currentEpoch`: the epoch whose leader's history this server has adopted.
-    Current,
-}
+use crate::message::{LinkId, Message, Notification, TransferReason};
+use crate::proposal::Proposal;
 
 /// Records read from the log on disk, for a learner that needs more than memory holds.
 #[derive(Clone, Debug, PartialEq, Eq)]

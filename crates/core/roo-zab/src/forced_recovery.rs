@@ -15,8 +15,8 @@ use roo_proto::ensemble::{Ensemble, Member, MemberRole, Voting};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::{Position, Recovering};
 
+use crate::epoch::{FORCED_RECOVERY_EPOCH_GAP, MAX_EPOCH};
 use crate::quorum::{is_quorum, weight};
-use crate::server::{FORCED_RECOVERY_EPOCH_GAP, MAX_EPOCH};
 
 /// What one server has.
 #[derive(Clone, Debug)]

@@ -6,7 +6,8 @@ use alloc::collections::VecDeque;
 
 use roo_proto::ids::Zxid;
 
-use crate::message::{PeerKind, Proposal};
+use crate::message::PeerKind;
+use crate::proposal::Proposal;
 
 /// Whether `next` can directly follow `last` in a history: it's the next zxid of the same epoch, or
 /// the first of a later one. Otherwise, a proposal is missing (ZOOKEEPER-4925).

@@ -35,21 +35,21 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use announcements::Announcements;
+use learner_link::{LearnerLink, LearnerStep};
+use rivals::Rivals;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::lineage::Branch;
+use transfer::{DiskLag, Transfer};
 
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
-use crate::event::EpochKind;
+use crate::epoch::EpochKind;
 use crate::failure_detector::Saturation;
 use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, RecoveryStatus};
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 use crate::status::LinkStatus;
-use announcements::Announcements;
-use learner_link::{LearnerLink, LearnerStep};
-use rivals::Rivals;
-use transfer::{DiskLag, Transfer};
 
 /// The shortest time that a candidate keeps waiting after too many voters have chosen another
 /// server.

@@ -27,11 +27,12 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::lineage::Lineage;
 
-use crate::effect::{CloseReason, Effect, LagLevel, LinkEffect, Role, TransferReason};
-use crate::event::EpochKind;
+use crate::effect::{CloseReason, Effect, LagLevel, LinkEffect, Role};
+use crate::epoch::EpochKind;
 use crate::failure_detector::Silence;
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, PeerKind, Proposal};
+use crate::message::{LinkId, Message, PeerKind, TransferReason};
+use crate::proposal::Proposal;
 use crate::server::{NextRole, Server};
 
 /// How far the learner has come in joining its leader.

@@ -7,12 +7,12 @@
 //!
 //! Suggested reading order:
 //! - [`event`], [`effect`] and [`message`]: the interface
+//! - [`proposal`] and [`epoch`]: the types that those share
 //! - [`config`][]: the operator's settings and the recovered state
 //! - [`zab`][]: the state machine
 //! - `server`, `durable` and `membership`: the state that all roles share
 //! - `election`, `leader` and `learner`: the roles
 //! - `connectivity`: which candidates can be reached
-//! - `silence`: for how long a peer has sent no heartbeat
 //! - `sync_time`: how long disk syncs take, and so how long an election would take
 //! - `history`: how to bring a learner up to date
 //! - [`batch`][]: the unit in which transactions are proposed, sent and logged
@@ -36,6 +36,7 @@ mod connectivity;
 mod durable;
 pub mod effect;
 mod election;
+pub mod epoch;
 pub mod event;
 mod failure_detector;
 pub mod forced_recovery;
@@ -45,6 +46,7 @@ mod leader;
 mod learner;
 mod membership;
 pub mod message;
+pub mod proposal;
 mod quorum;
 mod reconfig_view;
 mod server;
@@ -53,12 +55,13 @@ mod sync_time;
 pub mod trace;
 pub mod zab;
 
+pub use crate::proposal::Proposal;
 pub use batch::Batch;
 pub use config::{Config, ConfiguredEnsemble, RecoveredState};
 pub use effect::{Effect, Role};
 pub use event::Event;
 pub use leader::member_changes::{MemberChange, MemberStep};
-pub use message::{Message, Notification, PeerKind, Proposal, RecoveryStatus};
+pub use message::{Message, Notification, PeerKind, RecoveryStatus};
 pub use quorum::{is_quorum, weight};
 pub use status::Status;
 pub use zab::Zab;

@@ -5,31 +5,20 @@
 //! *recovering* server may have lost writes that it had acknowledged, so it counts towards no
 //! quorum until a leader has brought it up to date.
 
-use crate::batch::Batch;
-use crate::effect::TransferReason;
-
 use alloc::sync::Arc;
+use core::fmt;
 
-use bytes::Bytes;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Position, WitnessedZxids};
 
+use crate::batch::Batch;
+use crate::proposal::Proposal;
+
 /// The id of an ordered stream of messages to a peer. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
-
-/// A transaction and its zxid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposal {
-    pub zxid: Zxid,
-    /// Header, body and digest in the format of the log.
-    pub txn: Bytes,
-    /// The new ensemble if this transaction is a reconfiguration. It becomes active when the
-    /// transaction commits.
-    pub ensemble: Option<Arc<Ensemble>>,
-}
 
 /// The state of a server. Java: `QuorumPeer.ServerState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -265,4 +254,26 @@ pub enum Message {
         /// The round of the ping; 0 from a learner that hasn't adopted the epoch yet.
         round: u64,
     },
+}
+
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TransferReason {
+    Reconfiguration,
+    Requested,
+    Shutdown,
+    SlowDisk,
+    Priority,
+}
+
+impl fmt::Display for TransferReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Reconfiguration => "the membership has changed",
+            Self::Requested => "a leadership transfer was requested",
+            Self::Shutdown => "it is shutting down",
+            Self::SlowDisk => "its disk is slow or has stalled",
+            Self::Priority => "another server has a higher leaderPriority",
+        })
+    }
 }

@@ -17,20 +17,12 @@ use crate::config::Config;
 use crate::connectivity::Connectivity;
 use crate::durable::Log;
 use crate::effect::{Effect, FileEffect, Role};
+use crate::epoch::FORCED_RECOVERY_EPOCH_GAP;
 use crate::failure_detector::FailureDetector;
 use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::membership::Membership;
 use crate::message::{LinkId, RecoveryStatus, Report, Vote};
 use crate::sync_time::SyncTime;
-
-/// The highest epoch that a leader may start. Zxids and epoch files use signed numbers.
-pub(crate) const MAX_EPOCH: u32 = i32::MAX.unsigned_abs() - 1;
-/// How far a learner's accepted epoch may be ahead of the leader's. Each failed election raises an
-/// honest server's accepted epoch by one. The limit prevents a false claim from using up all
-/// epochs.
-pub(crate) const MAX_EPOCH_LEAD: u32 = 1 << 20;
-/// How many epochs are skipped after `roo recover`, or a restore of all servers.
-pub(crate) const FORCED_RECOVERY_EPOCH_GAP: u32 = 1_000;
 
 /// The highest election round. Java uses a signed number.
 pub(crate) const MAX_ROUND: u64 = i64::MAX.unsigned_abs();

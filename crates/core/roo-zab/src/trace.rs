@@ -15,7 +15,8 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::{Position, Recovering};
 
 use crate::effect::{Effect, FileEffect, Role};
-use crate::event::{EpochKind, Event};
+use crate::epoch::EpochKind;
+use crate::event::Event;
 use crate::message::{Message, PeerState, RecoveryStatus};
 use crate::status::Phase;
 use crate::zab::Zab;

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use roo_tls::describe;
-use roo_tls::pki::{Authority, HostKey, Request, Usage, Validity};
+use roo_tls::pki::{Authority, HostKey, Request, Usage};
+use roo_tls::validity::Validity;
 use tempfile::NamedTempFile;
 
 use crate::hash;

@@ -10,6 +10,7 @@ use webpki::{
 };
 use x509_parser::certificate::X509Certificate;
 
+use crate::algorithms::Algorithms;
 use crate::certificate::{check_validity, parse};
 use crate::describe::fingerprint;
 use crate::identity::MAX_CHAIN;
@@ -19,7 +20,7 @@ use crate::normalize::{
 use crate::refusal::{RefusedChain, custom_error, key_problem};
 use crate::settings::{Pinning, Side};
 use crate::subtrees::{self, Subtrees};
-use crate::trust::{Algorithms, Trust};
+use crate::trust::Trust;
 use crate::{policies, pss, revocation};
 
 /// Verifies the chain that `side` has presented. Host names aren't checked here.

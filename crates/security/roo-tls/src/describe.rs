@@ -7,9 +7,9 @@ use x509_parser::extensions::GeneralName;
 use crate::certificate::{is_usable_by, parse, to_system_time};
 use crate::error::TlsError;
 use crate::names::{address, common_name};
-use crate::pki::Validity;
 use crate::settings::Side;
 use crate::subject::write_name;
+use crate::validity::Validity;
 
 /// The content of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

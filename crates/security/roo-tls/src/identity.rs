@@ -9,12 +9,12 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
+use crate::algorithms::KEY_REMEDY;
 use crate::certificate::{is_usable_by, parse};
 use crate::error::{TlsError, Warning};
 use crate::files::StoreFile;
 use crate::lifetime::{ItemKind, LoadedItem};
 use crate::pss;
-use crate::refusal::KEY_REMEDY;
 use crate::settings::Side;
 use crate::store::{self, KeyEntry};
 

@@ -14,10 +14,12 @@
 //! - `reload`: rebuilds a configuration when its files change
 //! - `server` and `client`: [`ServerTls`] and [`ClientTls`]
 //! - `certificate`, `der`, `subject`, `names` and `describe`: the contents of a certificate
-//! - `lifetime`: when certificates and revocation lists expire
+//! - `algorithms`: the supported keys and signatures
+//! - [`validity`] and `lifetime`: when certificates and revocation lists expire
 //! - `check`: verifies a certificate without a connection
 //! - [`pki`][]: creates authorities, and issues and renews certificates
 
+mod algorithms;
 mod certificate;
 mod chain;
 mod check;
@@ -44,6 +46,7 @@ mod subject;
 mod subtrees;
 mod suites;
 mod trust;
+pub mod validity;
 mod verify;
 
 pub use check::{CheckResult, Verifier, check, unsupported_certificates};

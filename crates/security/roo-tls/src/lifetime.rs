@@ -9,8 +9,8 @@ use x509_parser::x509::X509Name;
 
 use crate::certificate::{parse, to_system_time};
 use crate::files::StoreFile;
-use crate::pki::Validity;
 use crate::subject::write_name;
+use crate::validity::Validity;
 
 const MAX_NAME_CHARS: usize = 200;
 

@@ -4,7 +4,6 @@ mod host_key;
 mod renewal;
 
 use std::net::IpAddr;
-use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
@@ -12,14 +11,15 @@ use rcgen::{
     PKCS_ECDSA_P256_SHA256, RevokedCertParams, SerialNumber,
 };
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use crate::certificate::parse;
 use crate::der::{BIT_STRING, SEQUENCE, take, wrap};
 use crate::error::TlsError;
+use crate::validity::Validity;
 
 pub use host_key::{HostKey, endorsed_keys, is_signed_by, key_id};
 pub use renewal::Verified;
+use rustls::pki_types::pem::PemObject;
 
 /// Why no certificate was created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,23 +35,6 @@ impl From<rcgen::Error> for PkiError {
 impl From<TlsError> for PkiError {
     fn from(error: TlsError) -> Self {
         Self(error.to_string())
-    }
-}
-
-/// The period in which a certificate is valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Validity {
-    pub from: SystemTime,
-    pub to: SystemTime,
-}
-
-impl Validity {
-    /// A period that ends in `days` days. It starts an hour ago, to tolerate clock skew.
-    pub fn days(now: SystemTime, days: u32) -> Self {
-        Self {
-            from: now - Duration::from_secs(3600),
-            to: now + Duration::from_secs(86_400) * days,
-        }
     }
 }
 

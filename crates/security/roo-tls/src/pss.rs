@@ -17,9 +17,8 @@ use x509_parser::public_key::RSAPublicKey;
 use x509_parser::signature_algorithm::RsaSsaPssParams;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
+use crate::algorithms::{Algorithms, RSA_BITS};
 use crate::der::take;
-use crate::refusal::RSA_BITS;
-use crate::trust::Algorithms;
 
 /// `id-RSASSA-PSS` without parameters.
 const UNRESTRICTED_KEY: AlgorithmIdentifier =

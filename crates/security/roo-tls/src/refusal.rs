@@ -12,16 +12,13 @@ use x509_parser::prelude::FromDer;
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::x509::X509Version;
 
+use crate::algorithms::{Algorithms, KEY_REMEDY, RSA_BITS};
 use crate::certificate::{is_usable_by, parse};
 use crate::der::take;
 use crate::normalize::{Position, is_dropped};
 use crate::pss;
 use crate::settings::Side;
-use crate::trust::{Algorithms, Trust};
-
-pub(crate) const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
-pub(crate) const KEY_REMEDY: &str =
-    "use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
+use crate::trust::Trust;
 
 /// The extensions that webpki understands: key usage, alternative names, basic constraints, name
 /// constraints, distribution points and extended key usage.

@@ -22,7 +22,8 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection};
 use tempfile::TempDir;
 
-use crate::pki::{Authority, IssuedCertificate, Validity};
+use crate::pki::{Authority, IssuedCertificate};
+use crate::validity::Validity;
 use crate::{ClientTls, PasswordSource, ServerTls, StoreSettings, TlsSettings, subject};
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);

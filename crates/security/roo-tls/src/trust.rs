@@ -1,7 +1,7 @@
 //! Loads what certificates are verified against: trusted CAs, pinned certificates and revocation
 //! lists.
 
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
+use rustls::pki_types::CertificateDer;
 use rustls::{DistinguishedName, RootCertStore};
 
 use crate::certificate::{is_authority, is_version_1_root, parse};
@@ -12,9 +12,6 @@ use crate::lifetime::{ItemKind, LoadedItem};
 use crate::revocation::RevocationList;
 use crate::settings::{Pinning, Role, TlsSettings};
 use crate::store;
-
-/// The algorithms that signatures may use.
-pub(crate) type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
 /// The contents of a trust store.
 #[derive(Debug)]

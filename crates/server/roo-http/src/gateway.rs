@@ -9,7 +9,7 @@ use roo_gateway::{Caller, Gateway, Server};
 use roo_server::access::Principal;
 use roo_server::access::login::Authenticator;
 use roo_server::shared::Shared;
-use roo_server::shared::local::{LocalStream, Origin};
+use roo_server::shared::local::Origin;
 
 /// Converts an authenticated principal into the gateway's description of a caller.
 pub(crate) fn caller(principal: &Principal) -> Caller {
@@ -35,7 +35,7 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
                 ids: caller.ids.to_vec(),
                 is_secure: caller.is_secure,
             };
-            Box::new(LocalStream::connect(&shared.clients, origin))
+            Box::new(shared.clients.connect_local(origin))
         }),
         log_in: Box::new(move |address, login| {
             let (login_shared, settings) = (Arc::clone(&login_shared), Arc::clone(&settings));

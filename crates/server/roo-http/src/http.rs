@@ -7,20 +7,22 @@
 //!
 //! In reading order:
 //! - `port`: opens the ports
-//! - `listener`: accepts connections, with or without TLS
+//! - `listener`: accepts connections, with or without TLS; `caller`: who is at their other end
 //! - `slow_reader`: ends connections whose clients don't read their responses
 //! - `state`, `response`: what the handlers share, and how they build responses
 //! - `router`: all routes
 //! - `cross_origin`: refuses requests from other web sites
 //! - `authorization`: authenticates the sender of a request
 //! - `probes`, `prometheus`: for supervisors and monitoring
-//! - `commands`: admin commands; `data_commands`, `snapshot` and `restore` need a login
+//! - `commands`: admin commands; `data_commands`, `snapshot` and `restore` need a login, and
+//!   `rate_limit` slows them down
 //! - `api`: the API for clients
 //! - `console`: the web console
 //! - `join`: the port for `roo join`
 
 mod api;
 mod authorization;
+mod caller;
 mod commands;
 mod console;
 mod cross_origin;
@@ -30,6 +32,7 @@ mod listener;
 mod port;
 mod probes;
 mod prometheus;
+mod rate_limit;
 mod response;
 mod restore;
 mod router;

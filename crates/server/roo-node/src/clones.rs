@@ -17,7 +17,7 @@ use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
 use roo_store::recovery::StartPlan;
-use roo_zab::message::Proposal;
+use roo_zab::proposal::Proposal;
 
 use crate::config::{MemberConfig, NodeConfig};
 use crate::membership::{multi_voter_ensemble, names};

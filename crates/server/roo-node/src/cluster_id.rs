@@ -30,7 +30,7 @@ use roo_store::injected_bugs::{self, Bug};
 use roo_store::meta::{Meta, MetaFile};
 use roo_zab::Zab;
 use roo_zab::effect::{FileEffect, LinkEffect};
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 use roo_zab::message::{LinkId, PeerState};
 
 use crate::config::NodeConfig;

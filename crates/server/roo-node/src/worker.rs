@@ -26,7 +26,7 @@ use roo_store::file_name::SnapshotFile;
 use roo_store::snapshot_file::Trailer;
 use roo_store::store::Store;
 use roo_zab::effect::FileEffect;
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 use roo_zab::message::LinkId;
 use thiserror::Error;
 

@@ -43,6 +43,11 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use command::{Command, Handler};
+use disk_forecast::DiskForecast;
+use ensemble::Mode;
+use metrics::Metrics;
+use response::Failure;
 use roo_config::ServerConfig;
 use roo_peer::PeerLinks;
 use roo_proto::ids::{SessionId, Time};
@@ -54,14 +59,9 @@ use roo_store::disk::Disk;
 
 use crate::access::login::Authenticator;
 use crate::access::{self, Principal, Refusal, Right};
-use crate::client::administration::Arguments;
+use crate::client::admin_call::Arguments;
 use crate::shared::Shared;
 use crate::shared::inbox::{self, Input};
-use command::{Command, Handler};
-use disk_forecast::DiskForecast;
-use ensemble::Mode;
-use metrics::Metrics;
-use response::Failure;
 
 /// The response to most commands while the server has no leader.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";

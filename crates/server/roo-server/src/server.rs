@@ -45,7 +45,7 @@ use roo_zab::effect::HistoryJob;
 use tokio::sync::oneshot;
 
 use crate::admin::{Admin, client_port, disk_thread, four_letter_words, handover, housekeeping};
-use crate::client::administration::{Call, WordRequest};
+use crate::client::admin_call::{Call, WordRequest};
 use crate::client::io_thread::{IoThread, WAKE};
 use crate::client::listener::{ClientListener, ClientPorts};
 use crate::replication::history_thread::HistoryThread;

@@ -14,9 +14,9 @@ use std::time::SystemTime;
 use std::{fs, thread};
 
 use roo_config::ServerConfig;
-
 use roo_config::backup::BackupSettings;
-use roo_tls::pki::{Authority, IssuedCertificate, Validity};
+use roo_tls::pki::{Authority, IssuedCertificate};
+use roo_tls::validity::Validity;
 use roo_tls::{StoreSettings, TlsSettings};
 use tempfile::TempDir;
 

@@ -8,7 +8,7 @@ use roo_node::cluster_id::ClusterIdTracker;
 use roo_proto::recovery::ClusterId;
 use roo_store::meta::Meta;
 use roo_zab::effect::FileEffect;
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 use roo_zab::message::LinkId;
 use roo_zab::{Effect, Zab};
 

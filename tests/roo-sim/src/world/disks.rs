@@ -4,17 +4,16 @@ use roo_node::worker::FatalError;
 use roo_proto::ids::Zxid;
 use roo_proto::recovery::Cause;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 use roo_zab::message::LinkId;
 use roo_zab::{Event, Message};
 
+use super::{SimEvent, World};
 use crate::fact::{Entry, Fact};
 use crate::full_server::FullServer;
 use crate::full_server::snapshots::SlicedSnapshot;
 use crate::injected_bugs::BugLocation;
 use crate::storage::{self, JobResult, LoadedHistory, SNAPSHOT_LANE, Work};
-
-use super::{SimEvent, World};
 
 impl World {
     pub(super) fn start_disk(&mut self, server: usize) {

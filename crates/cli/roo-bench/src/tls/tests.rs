@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 use roo_tls::{ClientTls, PasswordSource, ServerTls, StoreKind, StoreSettings, TlsSettings};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;

@@ -9,7 +9,8 @@ use roo_testkit::servers::{four_letter_word, free_ports};
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::await_true;
 use roo_testkit::wire::{Client, ConnectRequest};
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 
 use crate::support::process::{Server, configure, roo};
 use crate::support::{Fixture, Output, args, command};

@@ -11,7 +11,8 @@ use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_status::probe::client_addresses;
 use roo_tls::describe;
-use roo_tls::pki::{IssuedCertificate, Validity};
+use roo_tls::pki::IssuedCertificate;
+use roo_tls::validity::Validity;
 use serde_json::json;
 
 use super::identity::{admit, superuser_note};

@@ -9,7 +9,8 @@ use clap::Args;
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
 use roo_shell::terminal;
-use roo_tls::pki::{IssuedCertificate, Validity};
+use roo_tls::pki::IssuedCertificate;
+use roo_tls::validity::Validity;
 use roo_tls::{Description, describe};
 use serde_json::json;
 

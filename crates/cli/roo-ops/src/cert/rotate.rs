@@ -16,7 +16,8 @@ use roo_credentials::trust_store::Report;
 use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::Failure;
 use roo_shell::output::Output;
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 use roo_tls::{StoreSettings, TlsSettings, describe};
 use serde_json::json;
 

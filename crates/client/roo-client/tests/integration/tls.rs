@@ -10,7 +10,7 @@ use roo_server::testing::{Pki, days};
 use roo_testkit::proxy::Proxy;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::SHORT_TIMEOUT;
-use roo_tls::pki::Validity;
+use roo_tls::validity::Validity;
 use roo_tls::{ClientAuth, ServerTls, TlsSettings};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};

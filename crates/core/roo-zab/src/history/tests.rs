@@ -4,7 +4,8 @@ use bytes::Bytes;
 use roo_proto::ids::Zxid;
 
 use super::{LearnerHistory, Plan, Window, follows, plan};
-use crate::message::{PeerKind, Proposal};
+use crate::message::PeerKind;
+use crate::proposal::Proposal;
 
 fn zxid(text: &str) -> Zxid {
     let (epoch, counter) = text.split_once('.').unwrap();

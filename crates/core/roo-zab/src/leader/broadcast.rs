@@ -15,7 +15,8 @@ use super::progress::CommitPoint;
 use super::{Leader, LeaderStage, LearnerLink};
 use crate::batch::Batch;
 use crate::effect::{CloseReason, Effect, LinkEffect, Role};
-use crate::message::{LinkId, Message, PeerKind, Proposal};
+use crate::message::{LinkId, Message, PeerKind};
+use crate::proposal::Proposal;
 use crate::quorum::is_quorum;
 use crate::server::{NextRole, Server};
 

@@ -18,10 +18,10 @@ use roo_proto::recovery::{Cause, Position};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::effect::{CloseReason, Effect};
-use crate::event::EpochKind;
+use crate::epoch::{EpochKind, MAX_EPOCH, MAX_EPOCH_LEAD};
 use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message, PeerKind, RecoveryStatus};
-use crate::server::{MAX_EPOCH, MAX_EPOCH_LEAD, NextRole, Server};
+use crate::server::{NextRole, Server};
 
 impl Leader {
     /// Handles a learner's first packet, FOLLOWERINFO or OBSERVERINFO.

@@ -10,9 +10,10 @@ use roo_proto::ids::{ServerId, Zxid};
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
 use crate::Zab;
 use crate::batch::Batch;
-use crate::effect::{Effect, HistoryJob, HistoryPurpose, LinkEffect, TransferReason};
+use crate::effect::{Effect, HistoryJob, HistoryPurpose, LinkEffect};
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, PeerKind, Proposal};
+use crate::message::{LinkId, Message, PeerKind, TransferReason};
+use crate::proposal::Proposal;
 use crate::server::Server;
 
 /// The overhead of a record's PROPOSAL and COMMIT in a link's queue, in bytes.

@@ -16,7 +16,8 @@ use crate::effect::{CloseReason, Effect, HistoryPurpose};
 use crate::event::History;
 use crate::history::{self, Plan};
 use crate::injected_bugs::Bug;
-use crate::message::{LinkId, Message, PeerKind, Proposal, RecoveryStatus};
+use crate::message::{LinkId, Message, PeerKind, RecoveryStatus};
+use crate::proposal::Proposal;
 use crate::server::{NextRole, Server};
 
 impl LearnerLink {

@@ -10,9 +10,8 @@ use alloc::vec::Vec;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
 use super::{Leader, LeaderStage, LearnerLink, LearnerStep};
-use crate::effect::{Effect, Role};
-use crate::effect::{Handover, TransferReason};
-use crate::message::{Message, PeerKind, RecoveryStatus};
+use crate::effect::{Effect, Handover, Role};
+use crate::message::{Message, PeerKind, RecoveryStatus, TransferReason};
 use crate::server::Server;
 use crate::sync_time::ELECTION_SYNCS;
 

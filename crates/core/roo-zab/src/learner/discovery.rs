@@ -14,9 +14,9 @@ use roo_proto::ids::Zxid;
 
 use super::{Learner, LearnerStage};
 use crate::effect::{CloseReason, Effect, LinkEffect};
-use crate::event::EpochKind;
+use crate::epoch::{EpochKind, MAX_EPOCH};
 use crate::message::{LinkId, Message, Notification, PeerKind, PeerState, RecoveryStatus, Report};
-use crate::server::{MAX_EPOCH, NextRole, Server};
+use crate::server::{NextRole, Server};
 
 impl Learner {
     pub(super) fn dial(&mut self, server: &mut Server, effects: &mut Vec<Effect>) {

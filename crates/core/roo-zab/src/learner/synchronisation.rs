@@ -18,7 +18,7 @@ use roo_proto::ids::{ServerId, Zxid};
 use super::{Learner, LearnerStage};
 use crate::batch::Batch;
 use crate::effect::{CloseReason, Effect, Role};
-use crate::event::EpochKind;
+use crate::epoch::EpochKind;
 use crate::history::follows;
 use crate::injected_bugs::Bug;
 use crate::message::{LinkId, Message};

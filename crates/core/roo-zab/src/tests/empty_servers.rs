@@ -8,7 +8,7 @@ use roo_proto::recovery::{Cause, Recovering};
 
 use super::harness::{World, config, ensemble, follower_info, notified, recovered, started};
 use crate::effect::{CloseReason, FileEffect, LinkEffect};
-use crate::event::EpochKind;
+use crate::epoch::EpochKind;
 use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState};
 use crate::{ConfiguredEnsemble, Effect, Event, Message, RecoveredState, Zab};
 

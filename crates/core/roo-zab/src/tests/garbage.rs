@@ -7,15 +7,15 @@ use std::vec::Vec;
 use bytes::Bytes;
 use fastrand::Rng;
 use roo_proto::ids::{ServerId, Time, Zxid};
+use roo_proto::recovery::WitnessedZxids;
 
 use super::harness::{config, ensemble, follower_info, recovered, started};
-use crate::effect::{FileEffect, HistoryJob, LinkEffect, TransferReason};
-use crate::event::{EpochKind, History};
-use crate::message::RecoveryStatus;
-use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState, Vote};
+use crate::effect::{FileEffect, HistoryJob, LinkEffect};
+use crate::epoch::EpochKind;
+use crate::event::History;
+use crate::message::{LinkId, NO_VOTE, PeerKind, PeerState, RecoveryStatus, TransferReason, Vote};
 use crate::status::Phase;
 use crate::{Effect, Event, Message, Notification, Proposal, Zab};
-use roo_proto::recovery::WitnessedZxids;
 
 struct Victim {
     zab: Zab,

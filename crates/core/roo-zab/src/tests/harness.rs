@@ -14,22 +14,19 @@ use std::vec;
 use std::vec::Vec;
 
 use bytes::Bytes;
+use disk::{Disk, Op};
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::ids::{ServerId, Time, Zxid};
-
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Recovering, WitnessedZxids};
+use text::notice_text;
 
-use crate::effect::TransferReason;
 use crate::event::History;
-use crate::message::RecoveryStatus;
-use crate::message::{LinkId, PeerKind, PeerState, Vote};
+use crate::message::{LinkId, PeerKind, PeerState, RecoveryStatus, TransferReason, Vote};
 use crate::{
     Config, ConfiguredEnsemble, Effect, Event, Message, Notification, Proposal, RecoveredState,
     Role, Zab,
 };
-use disk::{Disk, Op};
-use text::notice_text;
 pub(super) use text::short;
 
 #[derive(Clone, Debug)]

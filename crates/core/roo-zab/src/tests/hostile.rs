@@ -8,8 +8,8 @@ use roo_proto::recovery::Recovering;
 
 use super::harness::{World, config, ensemble, follower_info, recovered, started};
 use crate::effect::{FileEffect, LinkEffect};
+use crate::epoch::MAX_EPOCH;
 use crate::message::{LinkId, NO_VOTE, PeerState, Vote};
-use crate::server::MAX_EPOCH;
 use crate::{ConfiguredEnsemble, Effect, Event, Notification, RecoveredState, Zab};
 
 fn world(voters: &[i64], running: &[i64]) -> (World, ServerId) {

@@ -2,7 +2,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use roo_tls::pki::{Authority, Validity, endorsed_keys};
+use roo_tls::pki::{Authority, endorsed_keys};
+use roo_tls::validity::Validity;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 

@@ -6,11 +6,12 @@ use rcgen::{DistinguishedName, DnType, KeyPair, SigningKey as _};
 use rustls::pki_types::CertificateDer;
 use x509_parser::x509::X509Name;
 
-use super::{Authority, IssuedCertificate, PkiError, Usage, Validity, to_der};
+use super::{Authority, IssuedCertificate, PkiError, Usage, to_der};
 use crate::certificate::{has_signed, is_usable_by, parse};
 use crate::describe::Description;
 use crate::settings::Side;
 use crate::subject::write_name;
+use crate::validity::Validity;
 
 /// A certificate that an authority has issued, and whose private key was presented with it.
 #[derive(Clone, Debug)]

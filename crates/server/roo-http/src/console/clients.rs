@@ -10,22 +10,11 @@ use roo_server::admin::connections::{self, ConnectionInfo};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::peer_query::PeerQuery;
+use super::peer_query::{PeerQuery, Search};
 use super::recorder::per_second;
 
 /// The maximum number of connections whose packet counts are kept to compute request rates.
 const MAX_TRACKED_RATES: usize = 2_000;
-
-/// Which clients to show.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Search {
-    /// The pagination cursor: only sessions with a higher id are returned.
-    pub after: Option<i64>,
-    /// A substring to look for in the session id, the address or the user name.
-    pub filter: String,
-    /// Sessions that match whatever the filter is.
-    pub sessions: Vec<i64>,
-}
 
 /// One server's page of matching clients, sorted by session id.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

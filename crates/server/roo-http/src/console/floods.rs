@@ -13,8 +13,7 @@ use roo_server::shared::sampler::{Load, Sampler, Source};
 use roo_status::events::{Event, Kind, Level};
 use roo_telemetry::event_log::event;
 use roo_units::duration;
-
-use super::hot_spots::detect_flood;
+use serde::Serialize;
 
 /// The time over which rates are compared, in ms.
 const WINDOW_MS: u64 = 4_000;
@@ -169,4 +168,42 @@ fn busiest_subtree<'s>(samples: impl Iterator<Item = &'s (Source, Load)>, total:
         .max_by_key(|it| it.len())
         .unwrap_or("/")
         .to_owned()
+}
+
+/// A client counts as flooding the ensemble if it causes at least this share of all requests or
+/// bytes, and also reaches the corresponding minimum rate.
+const FLOOD_SHARE: f64 = 0.25;
+
+const FLOOD_MIN_REQUESTS_PER_S: f64 = 500.0;
+
+const FLOOD_MIN_BYTES_PER_S: f64 = 10e6;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Measure {
+    Requests,
+    Bytes,
+}
+
+/// If a client's load counts as a flood, returns the measure that is too high and the client's
+/// share of the total.
+pub(super) fn detect_flood(client: &Load, total: &Load) -> Option<(Measure, f64)> {
+    let requests = |load: &Load| load.reads + load.writes;
+    let measures = [
+        (
+            Measure::Requests,
+            requests(client),
+            requests(total),
+            FLOOD_MIN_REQUESTS_PER_S,
+        ),
+        (
+            Measure::Bytes,
+            client.bytes,
+            total.bytes,
+            FLOOD_MIN_BYTES_PER_S,
+        ),
+    ];
+    measures.into_iter().find_map(|(measure, own, all, min)| {
+        (own >= min && own >= all * FLOOD_SHARE).then_some((measure, own / all))
+    })
 }

@@ -15,18 +15,14 @@ use serde::Serialize;
 use tokio::task::spawn_blocking;
 
 use super::clients::Client;
-use super::load::{HISTORY_MS, LoadReport, Scope, busiest, highest};
-use super::peer_query::PeerQuery;
+use super::floods::{Measure, detect_flood};
+use super::load::{HISTORY_MS, LoadReport, busiest, highest};
+use super::peer_query::{PeerQuery, Scope};
 use super::visibility::may_discover;
 use super::{Console, ConsoleError, tree};
 
 /// The period over which the current load is averaged, in ms.
 const DEFAULT_PERIOD_MS: u64 = 10_000;
-/// A client counts as flooding the ensemble if it causes at least this share of all requests or
-/// bytes, and also reaches the corresponding minimum rate.
-const FLOOD_SHARE: f64 = 0.25;
-const FLOOD_MIN_REQUESTS_PER_S: f64 = 500.0;
-const FLOOD_MIN_BYTES_PER_S: f64 = 10e6;
 /// A longer path may not fit into a query to another server.
 const PATH_BYTES: usize = 4096;
 
@@ -75,13 +71,6 @@ pub(crate) struct Flood {
     pub share: f64,
     /// Whether some servers haven't reported.
     pub is_partial: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Measure {
-    Requests,
-    Bytes,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -269,29 +258,6 @@ fn period_ms(seconds: &str) -> Result<u64, ConsoleError> {
             "The period must be 1 to {longest} seconds."
         ))),
     }
-}
-
-/// If a client's load counts as a flood, returns the measure that is too high and the client's
-/// share of the total.
-pub(super) fn detect_flood(client: &Load, total: &Load) -> Option<(Measure, f64)> {
-    let requests = |load: &Load| load.reads + load.writes;
-    let measures = [
-        (
-            Measure::Requests,
-            requests(client),
-            requests(total),
-            FLOOD_MIN_REQUESTS_PER_S,
-        ),
-        (
-            Measure::Bytes,
-            client.bytes,
-            total.bytes,
-            FLOOD_MIN_BYTES_PER_S,
-        ),
-    ];
-    measures.into_iter().find_map(|(measure, own, all, min)| {
-        (own >= min && own >= all * FLOOD_SHARE).then_some((measure, own / all))
-    })
 }
 
 /// The number of nodes in a subtree, and the bytes of their data.

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::floods::FloodDetector;
+use super::peer_query::Scope;
 use super::recorder::STATE_TIMEOUT;
 use super::visibility::all_ancestors;
 
@@ -43,18 +44,6 @@ const MAX_DEPTH: usize = 32;
 const WATCHES_PER_MS: u64 = 50;
 /// How long a query waits for a lock, which a hung thread may hold forever.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Which load to report.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Scope {
-    /// The subtree.
-    pub path: String,
-    pub period_ms: u64,
-    pub with_watches: bool,
-    /// The user's identities, as `(scheme, id)`. If present, the per-session figures only include
-    /// nodes that this user may discover and read.
-    pub reader: Option<Vec<(String, String)>>,
-}
 
 /// The load in a subtree, per second. The child names aren't filtered by ACL yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -8,8 +8,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::to_vec;
 
 use super::Console;
-use super::clients::Search;
-use super::load::Scope;
 use super::samples::Period;
 
 /// A query to another server. Each variant's comment ends with the type of the response.
@@ -63,6 +61,29 @@ impl ConsoleHooks for Console {
         };
         response.unwrap_or_default()
     }
+}
+
+/// Which load to report.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Scope {
+    /// The subtree.
+    pub path: String,
+    pub period_ms: u64,
+    pub with_watches: bool,
+    /// The user's identities, as `(scheme, id)`. If present, the per-session figures only include
+    /// nodes that this user may discover and read.
+    pub reader: Option<Vec<(String, String)>>,
+}
+
+/// Which clients to show.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Search {
+    /// The pagination cursor: only sessions with a higher id are returned.
+    pub after: Option<i64>,
+    /// A substring to look for in the session id, the address or the user name.
+    pub filter: String,
+    /// Sessions that match whatever the filter is.
+    pub sessions: Vec<i64>,
 }
 
 #[cfg(test)]

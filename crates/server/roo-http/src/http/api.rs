@@ -17,8 +17,8 @@ use roo_gateway::{Problem, RequestContext, rest};
 use roo_server::access;
 
 use super::authorization;
+use super::caller::Caller;
 use super::cross_origin::allowed_origin;
-use super::listener::Caller;
 use super::state::{AppState, RouteSet};
 
 /// The routes below `/v1/`.

@@ -17,7 +17,7 @@ use roo_server::admin::Admin;
 use roo_server::security::auth;
 use roo_server::shared::credentials;
 
-use super::listener::Caller;
+use super::caller::Caller;
 use super::slow_reader::check_login;
 use super::state::RouteSet;
 

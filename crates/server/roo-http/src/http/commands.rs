@@ -13,10 +13,10 @@ use roo_gateway::spawn_blocking_with_permit;
 use roo_server::admin::command::{COMMANDS, Command};
 use roo_server::admin::json;
 use roo_server::admin::response::Failure;
-use roo_server::client::administration::Arguments;
+use roo_server::client::admin_call::Arguments;
 
 use super::authorization::has_admin_token;
-use super::listener::Caller;
+use super::caller::Caller;
 use super::response::{JSON, error_page, respond};
 use super::state::{AppState, Backend};
 

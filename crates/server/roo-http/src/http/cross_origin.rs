@@ -13,7 +13,7 @@ use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use roo_server::admin::command::Command;
 use rustix::system::uname;
 
-use super::listener::Caller;
+use super::caller::Caller;
 use super::response::error_page;
 use super::state::{AppState, Backend};
 

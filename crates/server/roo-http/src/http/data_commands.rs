@@ -1,15 +1,12 @@
 //! Authorises, audits and runs the privileged admin commands: those that read or replace all data,
 //! such as `snapshot` and `restore`, or that affect clients' connections. They require a login.
 
-use std::time::{Duration, Instant};
-
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
-use parking_lot::Mutex;
 use roo_base::caller::Denied;
 use roo_gateway::Problem;
 use roo_proto::acl::Id;
@@ -22,8 +19,8 @@ use roo_telemetry::audit::line::Outcome;
 use serde_json::{Value, json};
 
 use super::authorization;
+use super::caller::Caller;
 use super::commands::arguments;
-use super::listener::Caller;
 use super::response::{JSON, error_page, respond};
 use super::state::AppState;
 
@@ -107,46 +104,6 @@ impl CommandError {
 pub(super) fn success(command: &Command, mut fields: Vec<(&'static str, Value)>) -> String {
     fields.extend([("command", json!(command.name())), ("error", Value::Null)]);
     json::text(&Pairs(fields))
-}
-
-/// Limits how often a command may be used.
-pub(super) struct RateLimits {
-    pub(super) restore: RateLimit,
-    pub(super) snapshot: RateLimit,
-}
-
-impl RateLimits {
-    pub(super) fn new(interval: Duration) -> Self {
-        Self {
-            restore: RateLimit::new(interval),
-            // Apache ZooKeeper interprets the milliseconds as microseconds for this command.
-            snapshot: RateLimit::new(interval / 1000),
-        }
-    }
-}
-
-pub(super) struct RateLimit {
-    interval: Duration,
-    last: Mutex<Option<Instant>>,
-}
-
-impl RateLimit {
-    const fn new(interval: Duration) -> Self {
-        Self {
-            interval,
-            last: Mutex::new(None),
-        }
-    }
-
-    /// Records a use and returns true, unless the last recorded use was less than `interval` ago.
-    pub(super) fn try_acquire(&self, now: Instant) -> bool {
-        let mut last = self.last.lock();
-        let is_allowed = last.is_none_or(|last| now >= last + self.interval);
-        if is_allowed {
-            *last = Some(now);
-        }
-        is_allowed
-    }
 }
 
 impl AppState {
@@ -272,20 +229,4 @@ fn user(ids: &[Id]) -> String {
         .filter(|name| !name.is_empty())
         .collect::<Vec<_>>()
         .join(",")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_may_be_used_again_after_the_interval() {
-        let limits = RateLimits::new(Duration::from_secs(300));
-        let now = Instant::now();
-        let later = |ms| now + Duration::from_millis(ms);
-        let uses = [0, 299, 300, 599, 600].map(|ms| limits.snapshot.try_acquire(later(ms)));
-        assert_eq!(uses, [true, false, true, false, true]);
-        let uses = [0, 299_999, 300_000].map(|ms| limits.restore.try_acquire(later(ms)));
-        assert_eq!(uses, [true, false, true]);
-    }
 }

@@ -22,7 +22,7 @@ use roo_server::shared::credentials::enforce;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::listener::Caller;
+use super::caller::Caller;
 use super::state::{AppState, Backend};
 use crate::console::json;
 use crate::credentials::changes::update_registry;

@@ -22,11 +22,9 @@ use parking_lot::Mutex;
 use roo_config::admin::AdminConfig;
 use roo_gateway::AdaptiveTimeout;
 use roo_peer::UnidentifiedConnections;
-use roo_proto::acl::Id;
 use roo_server::access::Principal;
 use roo_tls::ServerTls;
 use rustix::process::{Resource, getrlimit};
-use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -34,8 +32,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
+use super::caller::Caller;
 use super::router::{self, router};
-use super::slow_reader::{LoginCell, SlowReader};
+use super::slow_reader::SlowReader;
 use super::state::{AppState, RouteSet};
 
 /// The maximum number of connections. At the limit, new ones wait, and slow or idle ones are
@@ -60,30 +59,6 @@ fn has_spare_descriptors(stream: &impl AsRawFd, limit: Option<u64>) -> bool {
 
 /// A connection from `roo console`, and who has opened it.
 pub(super) type Tunnel = (std::os::unix::net::UnixStream, Principal);
-
-/// The client at the other end of an HTTP connection.
-#[derive(Debug)]
-pub(super) struct Caller {
-    pub(super) address: SocketAddr,
-    pub(super) uses_tls: bool,
-    /// In a tunnel: who has opened it on the client port.
-    pub(super) principal: Option<Principal>,
-    /// The client's TLS certificate chain; empty if it presented none.
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    /// The identities derived from `chain`, computed on first use.
-    pub(super) certificate_ids: OnceLock<Vec<Id>>,
-    pub(super) login: LoginCell,
-    /// The connection's slot in the limit of `MAX_CONNECTIONS`.
-    permit: Mutex<Option<OwnedSemaphorePermit>>,
-}
-
-impl Caller {
-    /// Stops counting this connection towards `MAX_CONNECTIONS`. This is for long-lived
-    /// connections, which must be covered by another limit.
-    pub(super) fn release_permit(&self) {
-        drop(self.permit.lock().take());
-    }
-}
 
 /// Accepts and serves the connections of one port.
 pub(super) struct Listener {

@@ -12,8 +12,8 @@ use hyper::header::STRICT_TRANSPORT_SECURITY;
 use hyper::{Method, StatusCode};
 use tower::ServiceExt as _;
 
+use super::caller::Caller;
 use super::cross_origin::{Exemption, guard};
-use super::listener::Caller;
 use super::prometheus::metrics;
 use super::response::error_page;
 use super::state::{AppState, RouteSet};

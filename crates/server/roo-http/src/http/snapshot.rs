@@ -8,7 +8,7 @@ use hyper::StatusCode;
 use hyper::header::CONTENT_LENGTH;
 use roo_server::access::Principal;
 use roo_server::admin::command::Command;
-use roo_server::client::administration::Arguments;
+use roo_server::client::admin_call::Arguments;
 use roo_server::storage::keeps_log;
 use roo_server::storage::snapshot_requests::RequestError;
 use roo_store::file_name::SnapshotFile;

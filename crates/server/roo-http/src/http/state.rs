@@ -16,7 +16,7 @@ use roo_server::storage::snapshot_requests::SnapshotRequester;
 use roo_telemetry::counters::Counters;
 use tokio::sync::Semaphore;
 
-use super::data_commands::RateLimits;
+use super::rate_limit::RateLimits;
 use crate::console::Console;
 
 /// Requests for metrics that are served at the same time; further ones wait.

@@ -24,7 +24,8 @@ use roo_server::security::auth::digest_id;
 use roo_testkit::servers::{four_letter_word, free_ports};
 use roo_testkit::wait::await_true;
 use roo_testkit::wire::Encoder;
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 use roo_tls::{ClientAuth, ServerTls, StoreSettings, TlsSettings};
 use tempfile::TempDir;
 

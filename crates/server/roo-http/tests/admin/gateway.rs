@@ -34,7 +34,13 @@ fn connect(server: &Server) -> LocalStream {
         ids: Vec::new(),
         is_secure: false,
     };
-    LocalStream::connect(&server.running.server.admin().shared.clients, origin)
+    server
+        .running
+        .server
+        .admin()
+        .shared
+        .clients
+        .connect_local(origin)
 }
 
 /// Sends bytes, and waits for the next ones from the server; 0 if it has closed the connection.

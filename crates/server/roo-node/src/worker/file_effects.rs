@@ -15,7 +15,7 @@ use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
 use roo_zab::Event;
 use roo_zab::effect::FileEffect;
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 
 use super::{Completion, EnsembleChange, FatalError, Host, StorageWorker};
 use crate::membership::warn_of_config_mismatch;

@@ -16,11 +16,8 @@ use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
-use roo_zab::Batch;
-use roo_zab::RecoveryStatus;
-use roo_zab::effect::TransferReason;
-use roo_zab::message::{PeerKind, PeerState, Report, Suspicion, Vote};
-use roo_zab::{Message, Notification, Proposal};
+use roo_zab::message::{PeerKind, PeerState, Report, Suspicion, TransferReason, Vote};
+use roo_zab::{Batch, Message, Notification, Proposal, RecoveryStatus};
 
 use super::generated as pb;
 use super::generated::packet::Kind;

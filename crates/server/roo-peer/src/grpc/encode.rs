@@ -9,12 +9,11 @@ use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::jute;
 use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::Position;
-use roo_replica::peer_message::ForwardedRequest;
-use roo_replica::peer_message::{PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict};
-use roo_zab::RecoveryStatus;
-use roo_zab::effect::TransferReason;
-use roo_zab::message::PeerState;
-use roo_zab::{Message, Notification, Proposal};
+use roo_replica::peer_message::{
+    ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
+};
+use roo_zab::message::{PeerState, TransferReason};
+use roo_zab::{Message, Notification, Proposal, RecoveryStatus};
 
 use super::generated as pb;
 use super::generated::frame::Kind as FrameKind;

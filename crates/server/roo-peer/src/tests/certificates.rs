@@ -4,7 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use roo_tls::pki::{Authority, IssuedCertificate, Validity};
+use roo_tls::pki::{Authority, IssuedCertificate};
+use roo_tls::validity::Validity;
 use roo_tls::{ClientTls, ServerTls, StoreSettings, TlsSettings};
 
 /// An authority that all servers of a test trust.

@@ -6,9 +6,9 @@ use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
 use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::WitnessedZxids;
-use roo_replica::peer_message::proposal_of;
-use roo_replica::peer_message::{ForwardedRequest, ToLearner, Verdict};
-use roo_zab::effect::{CloseReason, TransferReason};
+use roo_replica::peer_message::{ForwardedRequest, ToLearner, Verdict, proposal_of};
+use roo_zab::effect::CloseReason;
+use roo_zab::message::TransferReason;
 use roo_zab::{Message, Proposal, RecoveryStatus};
 
 use super::certificates::Trusted;

@@ -25,7 +25,7 @@ use serde::Serialize;
 use self::snapshots::Transfers;
 use super::Admin;
 use super::command::{AuthorizeError, Command, Handler};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::io_handle::{ConnectionKey, OutboxItem};
 use crate::shared::local::Origin;
 use crate::shared::{ConsoleCommand, Shared};

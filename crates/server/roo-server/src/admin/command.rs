@@ -11,7 +11,7 @@ use super::client_port::{
 use super::response::{CommandResult, json, object};
 use super::{Admin, environment};
 use crate::access::{Principal, Refusal, Right};
-use crate::client::administration::{Arguments, Call};
+use crate::client::admin_call::{Arguments, Call};
 use crate::client::keeper::API_VERSION;
 
 /// One command.

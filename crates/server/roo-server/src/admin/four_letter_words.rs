@@ -13,7 +13,7 @@ use super::command::Command;
 use super::environment::VERSION;
 use super::json::Response;
 use super::{Admin, NOT_SERVING, TRACE_MASK};
-use crate::client::administration::WordRequest;
+use crate::client::admin_call::WordRequest;
 use crate::shared::io_handle::OutboxItem;
 
 /// Runs the thread that answers four-letter words, until the server stops.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use roo_proto::ids::ServerId;
 use roo_replica::Role;
 use roo_replica::event::Event;
-use roo_zab::effect::TransferReason;
+use roo_zab::message::TransferReason;
 use roo_zab::status::{LinkStatus, Phase, Status};
 use roo_zab::{PeerKind, Zab};
 

@@ -15,7 +15,7 @@ use super::Admin;
 use super::ensemble::{LOOKING, Mode};
 use super::environment::{VERSION, process_properties};
 use super::response::{CommandResult, Failure, Pairs, json, object};
-use crate::client::administration::Arguments;
+use crate::client::admin_call::Arguments;
 
 impl Admin {
     /// The current configuration. Unlike the field `config`, it reflects reloads and

@@ -7,17 +7,15 @@ use std::sync::atomic::Ordering;
 use roo_credentials::admin_token::{LOGIN_COMMAND, TOKEN_FILE};
 use roo_proto::admin::{AdminRequest, AdminResponse};
 use roo_proto::error_code::ErrorCode;
-use roo_proto::four_letter_word::FourLetterWord;
-use roo_proto::ids::SessionId;
 use roo_proto::request::RequestHeader;
 use roo_proto::{op_code, reply};
 use roo_telemetry::counters::Counters;
 
 use crate::access::{Location, Port, Principal};
+use crate::client::admin_call::{Arguments, Call};
 use crate::client::connection::Connection;
-use crate::client::serving::ServeContext;
+use crate::client::context::ServeContext;
 use crate::client::work_budget;
-use crate::shared::io_handle::ConnectionKey;
 
 /// The maximum size of an admin request.
 const ADMIN_REQUEST_BYTES: usize = 64 * 1024;
@@ -132,52 +130,5 @@ impl ServeContext<'_> {
         let out = conn.output(self.buffer_pool);
         reply::header_only(out, header.xid, zxid, error_code);
         self.record_reply(conn, header.op, header.xid, zxid, reply::HEADER_SIZE);
-    }
-}
-
-/// A four-letter word that a client has sent.
-#[derive(Clone, Copy, Debug)]
-pub struct WordRequest {
-    pub key: ConnectionKey,
-    pub word: FourLetterWord,
-    /// The trace mask that follows the word `stmk`.
-    pub argument: Option<i64>,
-}
-
-/// A client's request for a command.
-#[derive(Debug)]
-pub struct Call {
-    pub key: ConnectionKey,
-    /// The xid for the reply.
-    pub xid: i32,
-    pub session: SessionId,
-    pub principal: Principal,
-    /// The caller's certificate, in an ensemble of `roo init`.
-    pub certificate: Option<Arc<roo_credentials::trust_store::Login>>,
-    pub command: String,
-    pub arguments: Arguments,
-}
-
-impl Call {
-    /// The value of an argument.
-    ///
-    /// # Errors
-    /// If it's missing.
-    pub(crate) fn required(&self, name: &str) -> Result<&str, String> {
-        let missing = || format!("{}: the argument {name} is missing", self.command);
-        self.arguments.get(name).ok_or_else(missing)
-    }
-}
-
-/// The arguments of a command, by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Arguments(pub Vec<(String, String)>);
-
-impl Arguments {
-    /// The first value with this name.
-    #[must_use]
-    pub fn get(&self, name: &str) -> Option<&str> {
-        let mut pairs = self.0.iter();
-        pairs.find_map(|(key, value)| (key == name).then_some(value.as_str()))
     }
 }

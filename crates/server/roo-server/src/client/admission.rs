@@ -11,78 +11,25 @@
 //! The list of delayed connections also has those that wait for a renewal of the server's *lease*:
 //! the time for which it may serve clients without hearing from a leader.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roo_base::limits;
-use roo_proto::acl::Id;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::Time;
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, MultiReadOp, Request, RequestHeader};
-use roo_replica::lease::Lease;
 use roo_state::id_index::AclChecker;
 use roo_state::quota::SubtreeAccess;
 use roo_state::watch::WatcherId;
 
 use crate::client::connection::{Connection, Phase};
-use crate::client::serving::ServeContext;
+use crate::client::context::ServeContext;
+use crate::client::delays::TenantShare;
+use crate::client::membership::Membership;
 use crate::client::work_budget;
-use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, is_superuser, payer_of};
-
-/// Caches the tenants to which a connection belongs because of its identities.
-#[derive(Debug)]
-pub(crate) struct Membership {
-    tenants: Arc<Tenants>,
-    ids: Arc<[Id]>,
-    /// The indexes in `tenants` of the tenants that match `ids`.
-    identity_tenants: Arc<[usize]>,
-    is_superuser: bool,
-}
-
-impl Membership {
-    fn of(tenants: &Arc<Tenants>, ids: &Arc<[Id]>) -> Self {
-        let is_superuser = is_superuser(ids);
-        Self {
-            tenants: Arc::clone(tenants),
-            ids: Arc::clone(ids),
-            identity_tenants: if is_superuser {
-                Arc::from([])
-            } else {
-                tenants.of_client(ids)
-            },
-            is_superuser,
-        }
-    }
-}
-
-/// A tenant that a request belongs to.
-#[derive(Clone, Copy, Debug)]
-struct TenantShare {
-    tenant: usize,
-    /// How many of the request's operations are the tenant's.
-    operations: u64,
-    /// The most that the client may do in the tenant's subtree, over all these operations: one in a multi
-    /// can change what the next one may do.
-    access: SubtreeAccess,
-}
-
-/// The connections of an I/O thread that are delayed by a rate limit or by an outdated lease.
-#[derive(Debug, Default)]
-pub(crate) struct Delays {
-    /// The rate-limited connections, as (time to resume, slot, generation).
-    pub connections: BTreeSet<(Time, usize, u32)>,
-    /// The slots of the connections that wait for a newer lease than `old_lease`.
-    pub awaiting_lease: BTreeSet<usize>,
-    pub old_lease: Option<Lease>,
-    /// Whether some of them wait for the end of a partly applied transaction instead.
-    pub awaits_transaction: bool,
-    /// The tenants of the current request.
-    shares: Vec<TenantShare>,
-}
+use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, payer_of};
 
 /// Counts one operation of the current request for a subtree tenant.
 fn add_operation(

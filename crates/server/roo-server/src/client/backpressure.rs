@@ -18,8 +18,8 @@ use roo_replica::read_index::ReadIndexState;
 use roo_telemetry::counters::Counters;
 
 use crate::client::connection::{Connection, Phase};
+use crate::client::context::ServeContext;
 use crate::client::fair_share;
-use crate::client::serving::ServeContext;
 use crate::client::work_budget::REFUSED_READ_WORK;
 
 /// How long a large packet waits in its socket for memory. It's then read anyway, because the

@@ -20,13 +20,12 @@ use roo_base::limits;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time, Zxid};
 use roo_replica::read_index::ReadIndexState;
-use roo_sasl::ServerExchange;
+use roo_sasl::{SaslError, ServerExchange, Step};
 use roo_telemetry::audit::request::{AuditedRequest, Client};
 use roo_telemetry::stats::ConnectionStats;
 
-use crate::client::admission::Membership;
 use crate::client::dialect::Dialect;
-use crate::client::login::HeldLogin;
+use crate::client::membership::Membership;
 use crate::client::shared_output::SharedOutput;
 use crate::client::stream::Stream;
 use crate::client::transport::Transport;
@@ -512,4 +511,12 @@ impl Connection {
             self.phase = Phase::Dead;
         }
     }
+}
+
+/// A throttled login. Its packet stays at the front of the input, and is served again at `until`.
+#[derive(Debug)]
+pub(crate) struct HeldLogin {
+    pub until: Time,
+    /// The result of a SASL step, which can't be repeated.
+    pub step: Option<Box<Result<Step, SaslError>>>,
 }

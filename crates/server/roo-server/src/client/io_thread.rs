@@ -45,9 +45,10 @@ use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::Tally;
 use slab::Slab;
 
-use crate::client::administration::{Call, WordRequest};
-use crate::client::admission::Delays;
+use crate::client::admin_call::{Call, WordRequest};
 use crate::client::connection::{Connection, Phase};
+use crate::client::context::RoundTally;
+use crate::client::delays::Delays;
 use crate::client::io_thread::auditing::PendingAudits;
 use crate::client::io_thread::draining::Drain;
 use crate::client::io_thread::replies::{ReplyCounter, count_sent};
@@ -55,15 +56,13 @@ use crate::client::limit_warnings::report_close;
 use crate::client::listener::Listeners;
 use crate::client::reply_cache::ReplyCache;
 use crate::client::scheduler::Scheduler;
-use crate::client::serving::RoundTally;
 use crate::client::shared_output::SharedBody;
 use crate::client::transport::Transport;
-use crate::shared::Shared;
-use crate::shared::abandoned_sessions;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, Outbox, OutboxItem};
 use crate::shared::recent_disconnects::DisconnectedClient;
 use crate::shared::tenants::Tenants;
+use crate::shared::{Shared, abandoned_sessions};
 
 /// How many connections are sent the same watch event at once. Further receivers are deferred, so
 /// that the round stays short.
@@ -673,17 +672,6 @@ fn drain_and_close(conn: &mut Connection, scratch: &mut [u8]) {
 #[allow(clippy::cast_possible_truncation)] // Memory limits the number of connections.
 const fn slot_of(slot: usize) -> u32 {
     slot as u32
-}
-
-/// Counts a connection that is closed because its server hasn't heard from a leader.
-pub(super) fn report_lapsed_lease(shared: &Shared, now: Time) {
-    Counters::inc(&shared.stats.counters.lease_lapsed);
-    if shared.clients.lease_warning.is_due(now) {
-        tracing::warn!(
-            "closing clients, so that they can reach another server before their sessions expire: \
-             this server has had no contact with a quorum for too long"
-        );
-    }
 }
 
 fn complete_handshake(

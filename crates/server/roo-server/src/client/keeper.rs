@@ -7,26 +7,17 @@
 
 use roo_config::ServerConfig;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::feed;
-use roo_proto::frame;
 use roo_proto::ids::Zxid;
-use roo_proto::jute;
-use roo_proto::op_code;
-use roo_proto::pages;
-use roo_proto::reply;
 use roo_proto::request::{BadRequest, RequestHeader};
-use roo_proto::restore;
 use roo_proto::stat::Stat;
+use roo_proto::{feed, frame, jute, op_code, pages, reply, restore};
 use roo_replica::replica::read_path::put_bad_request;
 use roo_state::state::State;
 
 use crate::client::connection::Connection;
-use crate::client::serving::ServeContext;
+use crate::client::context::ServeContext;
+use crate::client::virtual_nodes::{KEEPER, may_be_virtual_node};
 use crate::shared::Shared;
-
-/// The parent of the virtual nodes. If a user has created a real node with this path, ClickHouse's
-/// extensions are disabled.
-const KEEPER: &str = "/keeper";
 
 /// The version of the protocol for clients that are too old for feature flags. It stands for flags 0
 /// to 2.
@@ -66,11 +57,6 @@ fn supported_flags(shared: &Shared, config: &ServerConfig) -> u16 {
         (true, false) => FLAGS & !CREATE_TTL_FLAG,
         (true, true) => FLAGS,
     }
-}
-
-/// Whether `path` could be that of a virtual node.
-pub(super) fn may_be_virtual_node(path: &str) -> bool {
-    path.starts_with(KEEPER)
 }
 
 impl ServeContext<'_> {

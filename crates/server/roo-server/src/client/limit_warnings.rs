@@ -9,7 +9,6 @@ use roo_replica::effect::CloseReason;
 use roo_telemetry::counters::Counters;
 
 use crate::client::connection::Connection;
-use crate::client::io_thread::report_lapsed_lease;
 use crate::shared::Shared;
 
 fn warn(warning: &LogLimiter, conn: &Connection, now: Time, text: &str) {
@@ -97,5 +96,16 @@ pub(super) fn report_close(shared: &Shared, conn: &Connection, why: CloseReason,
         Counters::inc(&shared.stats.counters.mailbox);
         let text = "closed a client: the events and replies that wait for its thread exceed their share of memoryLimitBytes, or checking their ACLs takes too long";
         warn(&shared.clients.warnings.outbox, conn, now, text);
+    }
+}
+
+/// Counts a connection that is closed because its server hasn't heard from a leader.
+pub(super) fn report_lapsed_lease(shared: &Shared, now: Time) {
+    Counters::inc(&shared.stats.counters.lease_lapsed);
+    if shared.clients.lease_warning.is_due(now) {
+        tracing::warn!(
+            "closing clients, so that they can reach another server before their sessions expire: \
+             this server has had no contact with a quorum for too long"
+        );
     }
 }

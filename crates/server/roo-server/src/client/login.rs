@@ -9,17 +9,16 @@ use roo_base::limits;
 use roo_config::auth::{ENSEMBLE, X509};
 use roo_proto::acl::Id;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{Time, WallTime, Zxid};
-use roo_proto::jute;
-use roo_proto::reply;
+use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::request::{self, Request, RequestHeader};
+use roo_proto::{jute, reply};
 use roo_sasl::{SaslError, SaslServer, ServerExchange, Step};
 use roo_telemetry::audit::line::truncate;
 use roo_telemetry::counters::Counters;
 
 use crate::client::admission::longest_wait_ms;
-use crate::client::connection::{Connection, Phase};
-use crate::client::serving::ServeContext;
+use crate::client::connection::{Connection, HeldLogin, Phase};
+use crate::client::context::ServeContext;
 use crate::client::work_budget;
 use crate::security::auth::{self, EnsembleCheck};
 use crate::security::login_throttle;
@@ -29,14 +28,6 @@ use crate::security::login_throttle;
 const AUTH_WORK: usize = 16;
 /// The scheduling cost of checking a password, in work units of about 10 ns.
 const PASSWORD_WORK: usize = 500;
-
-/// A throttled login. Its packet stays at the front of the input, and is served again at `until`.
-#[derive(Debug)]
-pub(crate) struct HeldLogin {
-    pub until: Time,
-    /// The result of a SASL step, which can't be repeated.
-    step: Option<Box<Result<Step, SaslError>>>,
-}
 
 impl ServeContext<'_> {
     /// Adds an identity immediately, even while requests are in flight.

@@ -7,11 +7,9 @@ use std::sync::Arc;
 use roo_base::limits;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::feed::Status;
-use roo_proto::frame;
-use roo_proto::jute;
-use roo_proto::reply;
 use roo_proto::request::{Request, RequestHeader, SetWatches};
 use roo_proto::stat::Stat;
+use roo_proto::{frame, jute, reply};
 use roo_state::listing::{EphemeralSearch, Listing};
 use roo_state::read::{self, Children, ListRequest, PendingWatches, Reader, Registration};
 use roo_state::tree::NodeId;
@@ -19,9 +17,9 @@ use roo_state::watch::{Modes, WatcherId};
 
 use crate::client::admission::is_set_watches;
 use crate::client::connection::Connection;
+use crate::client::context::ServeContext;
 use crate::client::limit_warnings::{report_gap, report_list};
 use crate::client::reply_cache::{CacheKey, Lookup};
-use crate::client::serving::ServeContext;
 use crate::client::shared_output::SharedBody;
 use crate::client::work_budget;
 

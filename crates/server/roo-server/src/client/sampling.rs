@@ -5,7 +5,8 @@ use roo_proto::request::{self, MultiOp, Request, RequestHeader};
 
 use crate::client::admission::{each_path, path_in_multi};
 use crate::client::connection::Connection;
-use crate::client::serving::{Progress, ServeContext};
+use crate::client::context::ServeContext;
+use crate::client::serving::Progress;
 use crate::shared::sampler::{Load, source};
 
 impl ServeContext<'_> {

@@ -7,114 +7,46 @@
 //! A read may have to wait for a *read index*: the zxid that a linearizable read must see, which
 //! the leader confirms. A *tenant* is a subtree or client identity with its own limits.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roo_base::buffer_pool::BufferPool;
-use roo_config::ServerConfig;
-use roo_proto::chunk_pool::ChunkPool;
 use roo_proto::connect::ConnectRequest;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::four_letter_word::FourLetterWord;
 use roo_proto::frame::{self, FrameStatus};
-use roo_proto::ids::{Time, Zxid};
-use roo_proto::op_code;
-use roo_proto::reply;
+use roo_proto::ids::Zxid;
 use roo_proto::request::{self, BadRequest, Request, RequestHeader};
+use roo_proto::{op_code, reply};
 use roo_replica::event::{Connect, Event, OrderedRequest};
-use roo_replica::read_index::{ReadIndexRequests, ReadIndexState};
+use roo_replica::read_index::ReadIndexState;
 use roo_replica::replica::read_path::put_bad_request;
-use roo_replica::routing::{Route, Router};
+use roo_replica::routing::Route;
 use roo_state::read::{self, Reader};
-use roo_state::state::State;
 use roo_state::watch::WatcherId;
 use roo_telemetry::audit::request::AuditedReply;
 use roo_telemetry::counters::Counters;
-use roo_telemetry::stats::histogram::ValueBatcher;
-use roo_telemetry::stats::{Tally, durations};
+use roo_telemetry::stats::durations;
 
 use crate::access;
+use crate::client::admin_call::WordRequest;
 use crate::client::administration::is_token_login;
-use crate::client::administration::{Call, WordRequest};
-use crate::client::admission::{Admission, Delays};
+use crate::client::admission::Admission;
 use crate::client::connection::{Connection, Pending, Phase};
+use crate::client::context::ServeContext;
 use crate::client::dialect::{Dialect, Selection};
 use crate::client::keeper::Translation;
 use crate::client::limit_warnings::{report_read, report_session, report_word};
 use crate::client::long_reads::ReadProgress;
-use crate::client::reply_cache::ReplyCache;
 use crate::client::transport::{self, Transport};
 use crate::client::work_budget;
-use crate::shared::Shared;
 use crate::shared::inbox::Input;
-use crate::shared::io_handle::{ConnectionKey, IoShared, NO_SESSION};
+use crate::shared::io_handle::{ConnectionKey, NO_SESSION};
 use crate::shared::large_writes::Ticket;
-use crate::shared::tenants::Tenants;
 
 /// Work of a light turn, in units of about 10 ns: a few dozen small requests.
 const LIGHT_WORK: usize = 2_000;
-
-/// The context for serving connections during one round of an I/O thread.
-pub(crate) struct ServeContext<'a> {
-    pub shared: &'a Shared,
-    pub config: &'a ServerConfig,
-    /// The applied state.
-    pub state: &'a State,
-    pub router: Router,
-    /// The data that this thread shares with others.
-    pub io: &'a mut IoShared,
-    /// Index of the thread.
-    pub io_index: usize,
-    /// When the round began.
-    pub now: Time,
-    /// When the round began, in microseconds (`Clock::now_us`).
-    pub now_us: u64,
-    /// Events to pass to the replica at the end of the round.
-    pub events: &'a mut Vec<Input>,
-    /// Free output buffers.
-    pub buffer_pool: &'a mut BufferPool,
-    pub cache: &'a mut ReplyCache,
-    /// Memory for requests to the replica.
-    pub chunk_pool: &'a mut ChunkPool,
-    /// The queue of four-letter words.
-    pub words: &'a SyncSender<WordRequest>,
-    /// The queue of requests for administration.
-    pub admin_calls: &'a SyncSender<Call>,
-    /// Connections that wait for the request throttle, as (slot, generation), in order of arrival.
-    pub wait_queue: &'a mut VecDeque<(usize, u32)>,
-    /// The limits of tenants; `None` if there are none.
-    pub tenants: Option<&'a Arc<Tenants>>,
-    pub delays: &'a mut Delays,
-    pub read_indexes: &'a mut ReadIndexRequests,
-    /// How long requests waited for the request throttle, in ms.
-    pub stall_times: ValueBatcher<'a>,
-    pub tally: RoundTally,
-    /// Work done since the state was locked; see [`work_budget`].
-    pub work: usize,
-    /// The work budget of the current connection's full turn; `None` in a light turn.
-    pub full_turn: Option<usize>,
-    /// The server's connections use more memory than they should.
-    pub is_memory_low: bool,
-}
-
-/// The counts of one round, which are published when it ends.
-#[derive(Debug, Default)]
-pub(crate) struct RoundTally {
-    /// Packets received.
-    pub received: u64,
-    /// Write requests passed to the replica.
-    pub writes: u64,
-    /// Sizes of the replies to reads.
-    pub replies: Tally,
-    /// The number of replies to reads for each operation, indexed as in [`durations`].
-    pub reads: [u64; durations::OPERATIONS.len()],
-    /// Replies that waited for a read index or a full turn. Their latency includes that time.
-    pub waited: u64,
-}
 
 /// How far the I/O thread got with a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

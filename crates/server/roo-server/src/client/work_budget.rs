@@ -14,7 +14,7 @@ use roo_state::read::{PendingWatches, Registration};
 use roo_state::state::State;
 use roo_state::tree::NodeId;
 
-use crate::client::keeper;
+use crate::client::virtual_nodes::may_be_virtual_node;
 
 /// A read of more children or ACL entries than this needs a full turn.
 const LIGHT_ENTRIES: usize = 512;
@@ -133,7 +133,7 @@ pub(crate) fn is_heavy(state: &State, op: i32, body: &[u8]) -> bool {
             };
             let Some(node) = state.tree.find(&path) else {
                 // Only I/O threads can serve the virtual nodes below `/keeper`.
-                return keeper::may_be_virtual_node(&path);
+                return may_be_virtual_node(&path);
             };
             let tree = &state.tree;
             let entries = tree.acls.list(tree.acl_id(node)).len();

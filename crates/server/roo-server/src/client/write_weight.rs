@@ -9,7 +9,7 @@ use roo_state::state::State;
 use roo_telemetry::counters::Counters;
 
 use crate::client::connection::Connection;
-use crate::client::serving::ServeContext;
+use crate::client::context::ServeContext;
 use crate::security::auth;
 
 /// Lighter writes are only limited by their number.

@@ -9,7 +9,7 @@ use roo_replica::{Replica, Role};
 use roo_telemetry::event_log::EventLog;
 use roo_units::server_list;
 use roo_zab::effect::CloseReason;
-use roo_zab::effect::TransferReason;
+use roo_zab::message::TransferReason;
 
 #[derive(Debug)]
 pub(crate) struct RoleEvents {

@@ -23,14 +23,13 @@ use roo_proto::ids::Time;
 use roo_replica::Replica;
 use roo_replica::backlog::{Backlog, StorageQueue, contains_record};
 use roo_replica::effect::{ClientEffect, Deliveries, Effect, Role};
-use roo_replica::event::Event;
-use roo_replica::event::ReadIndexRequest;
+use roo_replica::event::{Event, ReadIndexRequest};
 use roo_replica::peer_message::PeerMessage;
 use roo_state::state::State;
 use roo_telemetry::stats::Tally;
 use roo_telemetry::stats::histogram::ValueBatcher;
 use roo_zab::effect::{FileEffect, HistoryJob, LagLevel, LinkEffect};
-use roo_zab::event::EpochKind;
+use roo_zab::epoch::EpochKind;
 use roo_zab::message::{LinkId, Message};
 
 use crate::replication::dispatcher::Dispatcher;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use roo_status::expiration::{NOTICE_MS, notice_ms};
 use roo_tls::Lifetime;
-use roo_tls::pki::Validity;
+use roo_tls::validity::Validity;
 use rustls::pki_types::CertificateDer;
 
 const MAX_CERTIFICATES: usize = 1024;

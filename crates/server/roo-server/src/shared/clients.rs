@@ -22,6 +22,7 @@ use crate::shared::abandoned_sessions::AbandonedSessions;
 use crate::shared::event_filter::EventFilter;
 use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, OutboxItem};
 use crate::shared::large_writes::LargeWrites;
+use crate::shared::local::{LocalStream, Origin};
 use crate::shared::recent_disconnects::RecentDisconnects;
 use crate::shared::removals::Removals;
 use crate::shared::tenants::TenantRegistry;
@@ -38,7 +39,7 @@ const SESSION_BYTES: usize = 256;
 pub struct Clients {
     pub io: Vec<Arc<IoHandle>>,
     /// A round-robin counter that assigns in-process connections to I/O threads.
-    pub(crate) next_local: AtomicUsize,
+    next_local: AtomicUsize,
     pub(crate) connections: Mutex<HashMap<u64, Arc<ConnectionStats>>>,
     /// The last clients that have disconnected.
     pub recent_disconnects: RecentDisconnects,
@@ -80,6 +81,14 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// Connects a client within this process. If the server refuses it, the stream ends at once.
+    #[must_use]
+    pub fn connect_local(&self, origin: Origin) -> LocalStream {
+        let next = self.next_local.fetch_add(1, Ordering::Relaxed);
+        // There is at least one I/O thread.
+        LocalStream::connect(Arc::clone(&self.io[next % self.io.len()]), origin)
+    }
+
     #[must_use]
     pub(crate) fn new(io: Vec<Arc<IoHandle>>, config: &ServerConfig, now: Time) -> Self {
         let throttle = Throttle::new(config.connection_throttle, now);

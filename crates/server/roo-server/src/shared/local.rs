@@ -15,14 +15,12 @@ use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use roo_proto::acl::Id;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::shared::clients::Clients;
 use crate::shared::io_handle::IoHandle;
 
 /// The capacity of the buffer in each direction of an in-process connection.
@@ -204,12 +202,7 @@ impl Drop for ServerEnd {
 pub struct LocalStream(Arc<SharedPipe>);
 
 impl LocalStream {
-    /// Connects to the server. If it refuses the connection, the stream ends at once.
-    #[must_use]
-    pub fn connect(clients: &Clients, origin: Origin) -> Self {
-        let next = clients.next_local.fetch_add(1, Ordering::Relaxed);
-        // There is at least one I/O thread.
-        let io = Arc::clone(&clients.io[next % clients.io.len()]);
+    pub(super) fn connect(io: Arc<IoHandle>, origin: Origin) -> Self {
         let shared = Arc::new(SharedPipe {
             io,
             pipe: Mutex::default(),

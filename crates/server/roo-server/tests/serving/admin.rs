@@ -2,7 +2,7 @@
 
 use roo_config::ServerConfig;
 use roo_server::admin::command::{COMMANDS, Command};
-use roo_server::client::administration::Arguments;
+use roo_server::client::admin_call::Arguments;
 use roo_server::server::RunningServer;
 
 use crate::client::{Client, serve};

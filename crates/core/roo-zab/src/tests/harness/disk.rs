@@ -9,7 +9,7 @@ use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
 use crate::effect::FileEffect;
-use crate::event::EpochKind;
+use crate::epoch::EpochKind;
 use crate::message::LinkId;
 use crate::{Event, Proposal};
 

@@ -7,7 +7,8 @@ use roo_kerberos::issuer::Issuer;
 use roo_kerberos::key::EncryptionType;
 use roo_kerberos::principal::Principal;
 use roo_kerberos::random::Random;
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 
 use super::*;
 use crate::ensemble::EnsembleConfig;

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use super::sessions::{ConsoleSession, ConsoleSessions};
 use crate::console::overview::OverviewCache;
 use crate::console::{Console, ConsoleError, json};
-use crate::http::listener::Caller;
+use crate::http::caller::Caller;
 use crate::http::response::{JSON, respond};
 use crate::http::state::{AppState, Backend};
 

@@ -17,8 +17,8 @@ use serde_json::json;
 
 use super::call::{Call, Route, Router, json_response};
 use crate::console::charts::Charts;
-use crate::console::clients::Search;
 use crate::console::history::Position;
+use crate::console::peer_query::Search;
 use crate::console::samples::Period;
 use crate::console::search::Conditions;
 use crate::console::tree::Page;

@@ -25,7 +25,7 @@ use sha2::{Digest, Sha256};
 
 use crate::console::clients::user;
 use crate::http::authorization;
-use crate::http::listener::Caller;
+use crate::http::caller::Caller;
 
 /// The maximum number of stored sessions.
 const MAX_SESSIONS: usize = 1_000;

@@ -7,7 +7,7 @@ use roo_status::responses::{Client, Clients, Killed};
 
 use super::{Context, Reply, page, sessions};
 use crate::admin::connections::{self, ConnectionInfo};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::Shared;
 
 pub(in crate::admin) fn list(context: &mut Context, call: &Call) -> Result<Reply, String> {

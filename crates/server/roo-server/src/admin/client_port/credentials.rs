@@ -10,7 +10,7 @@ use roo_credentials::trust_store::PAGE_SIZE;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::{Context, Reply};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::credentials::enforce;
 
 /// Returns a [`roo_credentials::trust_store::Report`] or, with the argument `settings`, what a joining

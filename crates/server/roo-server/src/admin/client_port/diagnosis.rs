@@ -9,7 +9,7 @@ use roo_status::responses::{Diagnosis, Problem, TrustAdvice};
 
 use super::{Context, Reply};
 use crate::admin::Admin;
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 
 pub(in crate::admin) fn run(context: &mut Context, _: &Call) -> Result<Reply, String> {
     Reply::json(&context.admin.diagnosis())

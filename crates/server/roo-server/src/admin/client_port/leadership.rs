@@ -7,13 +7,13 @@ use roo_proto::ids::ServerId;
 use roo_status::responses::Transfer;
 use roo_units::server_list;
 use roo_zab::Zab;
-use roo_zab::effect::TransferReason;
+use roo_zab::message::TransferReason;
 use roo_zab::status::Phase;
 
 use super::{Context, Reply};
 use crate::admin::connections::client_name;
 use crate::admin::handover;
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 
 /// The longest wait for a transfer to begin. Zab gives up much sooner, unless the disks are slow.
 const TIMEOUT: Duration = Duration::from_secs(15);

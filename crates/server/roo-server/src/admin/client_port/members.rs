@@ -9,7 +9,7 @@ use roo_status::responses::MemberProgress;
 use roo_zab::{MemberChange, MemberStep};
 
 use super::{Context, Reply};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::inbox::Input;
 
 /// Takes the next step of the change in the arguments `remove` (an id) and `add` (`ID=SPEC`), without

@@ -6,7 +6,7 @@ use roo_status::hexadecimal;
 use roo_status::responses::{Session, Sessions};
 
 use super::{Context, Reply, page};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::inbox::Input;
 
 /// Parses a hexadecimal session id, as shown in logs and by other commands.

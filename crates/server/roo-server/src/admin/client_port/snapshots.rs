@@ -18,7 +18,7 @@ use tokio::sync::oneshot::{self, Receiver};
 
 use super::{Context, Reply, is_connected};
 use crate::admin::Admin;
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::Shared;
 use crate::shared::io_handle::ConnectionKey;
 use crate::storage::snapshot_thread::SnapshotInput;

@@ -7,7 +7,7 @@ use roo_state::access::user_name;
 use roo_status::responses::{Tenant, Tenants};
 
 use super::{Context, Reply};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::tenants;
 
 impl From<&tenants::Tenant> for Tenant {

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{Context, Reply, is_connected};
 use crate::access::{Principal, SUPER};
-use crate::client::administration::Call;
+use crate::client::admin_call::Call;
 use crate::shared::Shared;
 use crate::shared::io_handle::ConnectionKey;
 

@@ -19,12 +19,11 @@ use roo_telemetry::stats::histogram::ValueBatcher;
 
 use super::{Sockets, publish_round_stats, slot_of, tls};
 use crate::client::connection::{Connection, Phase};
+use crate::client::context::{RoundTally, ServeContext};
 use crate::client::scheduler::Scheduler;
-use crate::client::serving::{RoundTally, ServeContext};
 use crate::client::transport::Transport;
 use crate::client::work_budget;
-use crate::shared::io_handle::ConnectionKey;
-use crate::shared::io_handle::IoHandle;
+use crate::shared::io_handle::{ConnectionKey, IoHandle};
 
 /// The bytes of the shared read buffer that are reserved for each connection in the round.
 const READ_RESERVE_BYTES: usize = 1024;

@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use roo_server::testing::{Pki, days};
 use roo_testkit::wire::{self, Encoder, code, op};
-use roo_tls::pki::{Authority, Validity};
+use roo_tls::pki::Authority;
+use roo_tls::validity::Validity;
 use roo_tls::{ClientAuth, StoreSettings, TlsSettings};
 
 use super::client::{Client, Server, connect_request, setup};
