@@ -10,6 +10,7 @@ use roo_proto::txn::{self, Txn};
 use roo_state::rules::Rules;
 use roo_state::snapshot;
 use roo_state::state::State;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::disk::{Disk, OpenMode};
 use roo_store::error::StoreError;
 use roo_store::file_name::list_snapshots;
@@ -17,7 +18,6 @@ use roo_store::keys::Keys;
 use roo_store::log::file_header;
 use roo_store::log::reader::FileReader;
 use roo_store::log::record::encode_record;
-use roo_store::sim_disk::SimDisk;
 
 use crate::{take, take_chunk};
 

@@ -9,10 +9,11 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::recovery::{Cause, Position};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::SECTOR;
-use roo_store::log_location::PAIR_FILE;
-use roo_store::sim_disk::SimDisk;
-use roo_store::state_file::{self, StoredState};
-use roo_store::{file_name, meta};
+use roo_store::disk::simulated::SimDisk;
+use roo_store::file_name;
+use roo_store::metadata::log_location::PAIR_FILE;
+use roo_store::metadata::meta_file;
+use roo_store::metadata::state_file::{self, StoredState};
 use roo_zab::weight;
 
 use crate::fact::Entry;
@@ -147,12 +148,12 @@ impl DiskHealth {
 
 /// The files that a server reads, without those that it has moved aside.
 fn live_files(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let meta = Path::new(ROOT).join(meta::NAME);
+    let meta = Path::new(ROOT).join(meta_file::NAME);
     let is_in_use = |path: &Path| path.parent().is_some_and(|dir| dir.ends_with(VERSION_DIR));
     let mut files = disk.files();
     files.retain(|(path, _)| is_in_use(path) || *path == meta);
     // Damage to such a file looks like a write that the power failure has torn (ADR 0055).
-    files.retain(|(path, _)| !meta::is_staged(path));
+    files.retain(|(path, _)| !meta_file::is_staged(path));
     files
 }
 
@@ -324,7 +325,7 @@ impl World {
         }
         // A directory without both metadata files looks like one of another program, too.
         let is_metadata =
-            |path: &Path| path.ends_with(meta::NAME) || path.ends_with(state_file::NAME);
+            |path: &Path| path.ends_with(meta_file::NAME) || path.ends_with(state_file::NAME);
         let present = live_files(&self.servers[server].storage.host.disk);
         if present.iter().filter(|(path, _)| is_metadata(path)).count() < 2 {
             files.retain(|(path, _)| !is_metadata(path));
@@ -345,7 +346,7 @@ impl World {
     fn note_damage(&mut self, server: usize, damage: Damage, path: &Path) {
         self.say(|_| format!("server {}: {damage:?}, {}", server + 1, path.display()));
         let health = &mut self.servers[server].health;
-        health.needs_list |= path.ends_with(meta::NAME);
+        health.needs_list |= path.ends_with(meta_file::NAME);
         let is_log = path.file_stem().is_some_and(|stem| stem == "log");
         health.has_changed_log |= is_log;
     }
@@ -446,13 +447,13 @@ impl World {
         let pair_id = |disk: &SimDisk| {
             let (_, text) = live_files(disk)
                 .into_iter()
-                .find(|it| it.0.ends_with(meta::NAME))?;
+                .find(|it| it.0.ends_with(meta_file::NAME))?;
             let mut lines = text.split(|byte| *byte == b'\n');
             lines
                 .find(|it| it.starts_with(b"pair="))
                 .map(<[u8]>::to_vec)
         };
-        let is_pairing = path.ends_with(meta::NAME) || path.ends_with(PAIR_FILE);
+        let is_pairing = path.ends_with(meta_file::NAME) || path.ends_with(PAIR_FILE);
         let has_other_logs = pair_id(&old) != pair_id(&process.storage.host.disk);
         if self.options.has_log_dir && is_pairing && has_other_logs {
             return None;

@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 
 use roo_proto::recovery::Cause;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::log::reader::FileReader;
 use roo_store::recovery::Loader;
 use roo_store::replaced_files::lost_directories;
-use roo_store::sim_disk::SimDisk;
 
 use crate::damage::DiskHealth;
 use crate::fact::Entry;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::{Ensemble, MemberRole};
 use roo_proto::ids::ServerId;
-use roo_store::sim_disk::SimDisk;
+use roo_store::disk::simulated::SimDisk;
 use roo_zab::{MemberChange, MemberStep};
 
 use crate::options::Options;

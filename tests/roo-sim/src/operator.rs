@@ -9,7 +9,7 @@ mod salvage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use roo_node::diagnosis::election_wait_reason;
-use roo_store::sim_disk::SimDisk;
+use roo_store::disk::simulated::SimDisk;
 
 use crate::fact::Entry;
 use crate::forced_recovery::{recover, start};

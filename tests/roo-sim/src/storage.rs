@@ -23,12 +23,12 @@ use roo_replica::durable_log::{DurableLog, Generation, Publication};
 use roo_replica::peer_message::proposal_of;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{Compression, list_snapshots};
 use roo_store::history::{CheckedReader, HistoryReader};
 use roo_store::log::writer::LogOptions;
-use roo_store::retirement::retire;
-use roo_store::sim_disk::SimDisk;
+use roo_store::repair::rejoin::retire;
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 use roo_store::store::Store;
 use roo_zab::Event;
@@ -66,7 +66,7 @@ pub const MAX_PAYLOAD: usize = 1 << 16;
 pub const LOG_PART_BYTES: usize = 200;
 
 const PURGE: PurgePolicy = PurgePolicy {
-    retain: roo_store::retention::MIN_RETAINED,
+    retain: roo_store::purge::MIN_RETAINED,
     is_configured: true,
 };
 
@@ -247,7 +247,7 @@ impl Storage {
     }
 
     /// What a running member's store knows about its history.
-    pub fn known_history(&mut self) -> Option<roo_store::salvage::KnownHistory> {
+    pub fn known_history(&mut self) -> Option<roo_store::repair::salvage::KnownHistory> {
         self.worker.as_mut()?.store().known_history()
     }
 

@@ -24,7 +24,7 @@ use roo_shell::failure::{Exit, Failure};
 use roo_shell::output::Output;
 use roo_status::probe::parse_list;
 use roo_store::disk::OsDisk;
-use roo_store::meta;
+use roo_store::metadata::meta_file;
 use serde_json::json;
 
 use crate::server::{self, ServerArguments};
@@ -169,7 +169,7 @@ impl Observer {
         let (Some(id), true) = (id, text.starts_with(MARK)) else {
             return Err(foreign_files_error(dir));
         };
-        let stored = meta::read_ensembles(&OsDisk, dir);
+        let stored = meta_file::read_ensembles(&OsDisk, dir);
         let ensembles = [parse_list(&text), stored.active];
         Ok(Some(Self {
             id: ServerId(id),

@@ -17,6 +17,7 @@ use roo_history::history::History;
 use roo_history::replay::Replay;
 use roo_history::snapshot::{LoadSettings, LoadedSnapshot, newest_change, read_snapshot};
 use roo_proto::ids::Zxid;
+use roo_shell::terminal;
 use roo_store::data_dir::files_dir;
 use roo_store::disk::Disk;
 use roo_store::file_name::{Compression, SnapshotFile};
@@ -24,7 +25,6 @@ use roo_store::replaced_files::lacks_its_logs;
 
 use self::continuous::ContinuousBackup;
 use crate::encryption::KeyArguments;
-use roo_shell::terminal;
 
 /// Which moment of a backup to use.
 #[derive(Args, Clone, Debug, Default)]

@@ -16,10 +16,9 @@ use std::path::{Path, PathBuf};
 use roo_proto::ensemble::{Ensemble, parse_text_version, text_version};
 use roo_proto::ids::ServerId;
 use roo_proto::settings::Listen;
-use roo_store::disk::OsDisk;
-use roo_store::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
+use roo_store::disk::{OsDisk, small_file};
 use roo_store::error::StoreError;
-use roo_store::small_file;
+use roo_store::metadata::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
 use thiserror::Error;
 
 use super::properties;

@@ -4,16 +4,15 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use roo_base::ownership;
+use roo_store::disk::unsynced::UnsyncedDisk;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::encryption::EncryptedDisk;
 use roo_store::keys::{Keys, ParseKeysError};
-use roo_store::unsynced_disk::UnsyncedDisk;
 use rustix::io::retry_on_intr;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use thiserror::Error;

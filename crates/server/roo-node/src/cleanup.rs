@@ -14,9 +14,9 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{SnapshotFile, list_snapshots};
-use roo_store::meta::Meta;
+use roo_store::metadata::meta_file::Meta;
+use roo_store::purge::{self, Exemptions, PurgeReport, UnsavedLogs};
 use roo_store::replaced_files::{self, ReplacedFiles, lost_names};
-use roo_store::retention::{self, Exemptions, PurgeReport, UnsavedLogs};
 use roo_store::space::{Volume, Volumes};
 
 /// How long files replaced by a leader's history are kept even on a full disk, so that operators
@@ -41,7 +41,7 @@ const MIN_LOG_BYTES: u64 = 1 << 20;
 #[must_use]
 pub fn log_limits(volumes: &Volumes, policy: Option<PurgePolicy>) -> LogLimits {
     let headroom = volumes.logs.headroom();
-    let retain = policy.map_or(retention::MIN_RETAINED, |it| it.retain) as u64;
+    let retain = policy.map_or(purge::MIN_RETAINED, |it| it.retain) as u64;
     // An additional snapshot only frees space if it fits, and if a purge follows.
     let frees_space = policy.is_some() && volumes.snapshots.fits_snapshot();
     LogLimits {
@@ -86,7 +86,7 @@ pub fn purge_retained(
     let needs_space = |it: &Volume| it.is_critical() && it.used() >= MIN_RECLAIMED_BYTES;
     let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
     snapshots.retain(|file| Some(file.zxid) > exemptions.upto);
-    let retained = retention::newest_complete(disk, &snapshots, retain)?;
+    let retained = purge::newest_complete(disk, &snapshots, retain)?;
     let mut report = PurgeReport::default();
     for count in [retain].into_iter().chain((1..retained.len()).rev()) {
         let volumes = measure()?;
@@ -100,7 +100,7 @@ pub fn purge_retained(
                 .unsaved
                 .map(|it| UnsavedLogs { max_bytes: 0, ..it });
         }
-        let purged = retention::purge(disk, dir, count, exemptions)?;
+        let purged = purge::purge(disk, dir, count, exemptions)?;
         report.files.extend(purged.files);
         report.unsaved += purged.unsaved;
     }
@@ -121,10 +121,10 @@ pub fn purge_replaced(
     let mut removed = 0;
     for old in replaced_files::replaced_histories(disk, dir) {
         let snapshots = list_snapshots(disk, &old.snapshots)?;
-        if let [newest, _] = retention::newest_complete(disk, &snapshots, 2)?[..]
+        if let [newest, _] = purge::newest_complete(disk, &snapshots, 2)?[..]
             && is_intact(newest)
         {
-            removed += retention::purge(disk, &old, 1, Exemptions::default())?
+            removed += purge::purge(disk, &old, 1, Exemptions::default())?
                 .files
                 .len();
         }
@@ -193,8 +193,8 @@ pub fn clean_up_after(
 #[cfg(test)]
 mod tests {
     use roo_store::disk::Space;
+    use roo_store::disk::simulated::SimDisk;
     use roo_store::file_name::{Compression, list_logs};
-    use roo_store::sim_disk::SimDisk;
     use roo_store::space::{FileSizes, SnapshotPlan};
 
     use super::*;

@@ -13,9 +13,9 @@
 //! In both cases, it no longer writes to the old backup. ADR 0053 has the reasons.
 
 use roo_proto::ensemble::{Endpoints, Ensemble, fingerprint};
-use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
+use roo_store::metadata::ensemble_file::RememberedEnsembles;
 use roo_store::recovery::StartPlan;
 use roo_zab::proposal::Proposal;
 

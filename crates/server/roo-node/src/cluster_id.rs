@@ -27,7 +27,7 @@ use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::{list_logs, list_snapshots};
 use roo_store::injected_bugs::{self, Bug};
-use roo_store::meta::{Meta, MetaFile};
+use roo_store::metadata::meta_file::{Meta, MetaFile};
 use roo_zab::Zab;
 use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::epoch::EpochKind;

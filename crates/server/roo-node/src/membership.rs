@@ -5,9 +5,9 @@
 
 use roo_proto::ensemble::{Ensemble, Member, MemberRole, text_version};
 use roo_proto::ids::ServerId;
-use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
 use roo_store::injected_bugs::{self, Bug};
+use roo_store::metadata::ensemble_file::RememberedEnsembles;
 use roo_store::recovery::StartPlan;
 
 use crate::config::{MemberConfig, NodeConfig};

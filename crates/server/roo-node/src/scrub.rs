@@ -1,4 +1,4 @@
-//! The steps of a scrub, which checks the files of a running server ([`roo_store::scrub`]) and repairs
+//! The steps of a scrub, which checks the files of a running server ([`roo_store::repair::scrub`]) and repairs
 //! damaged ones.
 //!
 //! The state in memory is still right when a file is damaged, so a repair needs no other server: it
@@ -22,8 +22,8 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
+use roo_store::repair::scrub::{self, Baseline, Findings, OldFiles, ReadSnapshot};
 use roo_store::replaced_files::{Reason, ReplacedFiles};
-use roo_store::scrub::{self, Baseline, Findings, OldFiles, ReadSnapshot};
 use roo_store::store::Store;
 use thiserror::Error;
 

@@ -28,7 +28,7 @@ use roo_state::state::State;
 use roo_store::data_dir::{self, DataDir};
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;
-use roo_store::log_location;
+use roo_store::metadata::log_location;
 use roo_store::recovery::{self, Loader, OpenReport, PlanInputs, StartPlan};
 use roo_store::store::Store;
 use roo_zab::Zab;

@@ -14,8 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roo_base::clock::wall_now;
 use roo_status::events::{Event, Kind, Level};
-use roo_store::disk::Disk;
-use roo_store::small_file;
+use roo_store::disk::{Disk, small_file};
 
 use crate::line_file::LineFile;
 

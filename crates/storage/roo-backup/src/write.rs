@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use roo_proto::ids::{WallTime, Zxid};
 use roo_store::data_dir::VERSION_DIR;
-use roo_store::disk::Disk;
+use roo_store::disk::{Disk, small_file};
 use roo_store::error::IoContext;
 use roo_store::file_name::{TEMPORARY_PREFIX, list_logs, list_snapshots, snapshot_name};
 use roo_store::log::MAX_PAYLOAD;
@@ -14,7 +14,6 @@ use roo_store::log::reader::FileReader;
 use roo_store::log::record::{Batch, payload_time};
 use roo_store::log::writer::{LogOptions, LogWriter};
 use roo_store::replaced_files::ReplacedDir;
-use roo_store::small_file;
 
 use crate::error::BackupError;
 use crate::moment::Moment;

@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
-use crate::disk::{Disk, DiskLock, OpenMode};
+use crate::disk::{Disk, DiskLock, OpenMode, small_file};
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{TEMPORARY_PREFIX, list_logs, list_snapshots};
-use crate::small_file;
 
 /// Name of the directory below `dataDir` and `dataLogDir`.
 pub const VERSION_DIR: &str = "version-2";

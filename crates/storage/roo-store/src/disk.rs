@@ -1,7 +1,13 @@
 //! The interface between the store and the file system.
 //!
-//! [`OsDisk`] uses the operating system's; [`crate::sim_disk::SimDisk`] simulates one that loses
+//! [`OsDisk`] uses the operating system's; [`simulated::SimDisk`] simulates one that loses
 //! unsynced data in a crash. This module doesn't know what the files mean.
+
+pub(crate) mod aligned_buffer;
+pub mod overlay;
+pub mod simulated;
+pub mod small_file;
+pub mod unsynced;
 
 pub(crate) mod layer;
 

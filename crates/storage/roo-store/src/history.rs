@@ -16,8 +16,8 @@ use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::file_name::{list_logs, list_snapshots};
 use crate::log::reader::LogReader;
-use crate::predecessors::{Continuity, Predecessors};
-use crate::state_file::StoredState;
+use crate::metadata::predecessors::{Continuity, Predecessors};
+use crate::metadata::state_file::StoredState;
 
 /// Up to this many bytes, always send the log rather than a snapshot.
 pub const MIN_LOG_TRANSFER_LIMIT: u64 = 16 << 20;
@@ -254,8 +254,8 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::sim_disk::SimDisk;
-    use crate::state_file::StateFile;
+    use crate::disk::simulated::SimDisk;
+    use crate::metadata::state_file::StateFile;
     use crate::testing::{log_writer, record};
 
     /// A log of three files, with records 1.1 to 1.3, 1.4 to 1.6, and 2.1 to 2.3.
@@ -323,7 +323,7 @@ mod tests {
     fn damage_in_an_earlier_log_does_not_matter() {
         let (disk, dir) = log();
         let earlier = &list_logs(disk.as_ref(), &dir).unwrap()[0].path;
-        crate::small_file::replace(disk.as_ref(), earlier, &[0xAB; 100]).unwrap();
+        crate::disk::small_file::replace(disk.as_ref(), earlier, &[0xAB; 100]).unwrap();
         let open = |from| HistoryReader::open(&disk, &dir, from, Zxid::new(2, 3), 1024);
         assert!(open(Zxid::new(1, 3)).is_err());
         assert!(open(Zxid::new(1, 4)).unwrap().is_some());

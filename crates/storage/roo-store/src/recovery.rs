@@ -19,16 +19,16 @@ use roo_proto::recovery::{Cause, Recovering, WitnessedZxids};
 pub use self::open::open;
 pub use self::plan::{PlanInputs, StartPlan};
 use crate::disk::{Disk, OpenMode, SyncTarget, sync_all};
-use crate::epoch_file::Epochs;
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{SnapshotFile, list_logs, list_snapshots};
 use crate::history::HistoryRecord;
 use crate::log::reader::{FileReader, LogWarning, Record};
 use crate::log::writer::LogOptions;
-use crate::metadata_file;
+use crate::metadata::epoch_file::Epochs;
+use crate::metadata::state_file::StoredState;
+use crate::metadata::syntax;
 use crate::replaced_files::ReplacedFiles;
 use crate::snapshot_file::looks_complete;
-use crate::state_file::StoredState;
 
 /// Maximum number of snapshots to try. Java: `FileSnap.findNValidSnapshots(100)`.
 const MAX_CANDIDATES: usize = 100;
@@ -40,9 +40,7 @@ const MAX_CANDIDATES: usize = 100;
 /// treat that like an unfinished write, not as damage.
 #[must_use]
 pub fn is_live_copy(disk: &dyn Disk, dir: &Path) -> bool {
-    let found = StoredState::find(&metadata_file::reader(disk), dir)
-        .ok()
-        .flatten();
+    let found = StoredState::find(&syntax::reader(disk), dir).ok().flatten();
     found.is_some_and(|(state, path)| {
         !state.is_closed && disk.file_id(&path).is_ok_and(|it| it != state.file_id)
     })

@@ -15,7 +15,8 @@ use crate::keys::{KeyId, Keys};
 use crate::log::MAX_PAYLOAD;
 use crate::log::reader::{FileEnd, FileReader};
 use crate::log::truncate::copy_records;
-use crate::{replaced_files, snapshot_file};
+use crate::replaced_files;
+use crate::snapshot_file;
 
 /// A log or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,17 +23,17 @@ use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids, snapshot_
 
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
-use crate::ensemble_file::RememberedEnsembles;
-use crate::epoch_file::{self, EpochFile};
 use crate::error::StoreError;
 use crate::file_name::{SnapshotFile, list_logs};
-use crate::health::{Health, MAX_FINDINGS};
-use crate::history_replacement;
 use crate::log::record::encode_record;
 use crate::log::writer::{LogOptions, LogWriter};
-use crate::meta::{Meta, MetaFile};
+use crate::metadata::ensemble_file::RememberedEnsembles;
+use crate::metadata::epoch_file::{self, EpochFile};
+use crate::metadata::health::{Health, MAX_FINDINGS};
+use crate::metadata::meta_file::{Meta, MetaFile};
+use crate::metadata::state_file::{StateFile, StoredState};
+use crate::repair::history_replacement;
 use crate::replaced_files::ReplacedFiles;
-use crate::state_file::{StateFile, StoredState};
 
 /// Writes the log, the epochs, `roo.state` and `roo.meta` of a running server.
 pub struct Store {

@@ -11,12 +11,12 @@ use roo_proto::ids::Zxid;
 
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
+use crate::disk::simulated::SimDisk;
 use crate::error::StoreError;
 use crate::file_name::{Compression, SnapshotFile};
 use crate::log::reader::{LogReader, Record};
 use crate::log::record::{TXN_HEADER_LEN, encode_record};
 use crate::log::writer::{LogOptions, LogWriter};
-use crate::sim_disk::SimDisk;
 use crate::snapshot_file::{SnapshotReader, SnapshotWriter, Trailer};
 
 /// A disk with these empty directories.

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use roo_proto::ids::ServerId;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::file_name::list_logs;
 use roo_store::history::HistoryRecord;
 use roo_store::log::reader::FileReader;
-use roo_store::salvage::{Host, Salvage, Source};
-use roo_store::sim_disk::SimDisk;
+use roo_store::repair::salvage::{Host, Salvage, Source};
 
 use crate::forced_recovery::start;
 use crate::storage::{MAX_PAYLOAD, version_dir};

@@ -9,11 +9,11 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_replica::durable_log::DurableLog;
 use roo_store::data_dir::{DataDir, VERSION_DIR};
+use roo_store::disk::simulated::SimDisk;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
+use roo_store::purge::{self, Exemptions};
 use roo_store::recovery::Loader;
-use roo_store::retention::{self, Exemptions};
-use roo_store::sim_disk::SimDisk;
 use roo_store::snapshot_file::Trailer;
 
 use super::{LoadedHistory, PURGE, trailer, version_dir};
@@ -76,7 +76,7 @@ impl Host for SimHost {
             ..Exemptions::default()
         };
         // The server only logs a failed purge.
-        _ = retention::purge(&self.disk, &self.data_dir(), PURGE.retain, exemptions);
+        _ = purge::purge(&self.disk, &self.data_dir(), PURGE.retain, exemptions);
     }
 
     fn write_dynamic_config(&mut self, change: EnsembleChange<'_>) -> Result<(), BoxedError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::Time;
-use roo_store::meta;
+use roo_store::metadata::meta_file;
 
 use super::World;
 use crate::process::config;
@@ -63,7 +63,7 @@ impl World {
     /// treats the directory as a possible clone: it refuses, or changes its ensemble without a new version.
     pub(super) fn end_if_all_addresses_changed(&mut self, server: usize) {
         let host = &self.servers[server].storage.host;
-        let stored = meta::read_ensembles(&host.disk, Path::new(ROOT));
+        let stored = meta_file::read_ensembles(&host.disk, Path::new(ROOT));
         if stored.is_foreign_to(&host.configured.endpoints()) {
             self.counts.reach("all addresses changed");
             self.is_beyond_model = true;

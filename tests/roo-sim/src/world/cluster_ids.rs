@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use roo_node::cluster_id::ClusterIdTracker;
 use roo_proto::recovery::ClusterId;
-use roo_store::meta::Meta;
+use roo_store::metadata::meta_file::Meta;
 use roo_zab::effect::FileEffect;
 use roo_zab::epoch::EpochKind;
 use roo_zab::message::LinkId;

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use roo_proto::ids::ServerId;
 use roo_store::disk::OsDisk;
-use roo_store::state_file::StoredState;
+use roo_store::metadata::state_file::StoredState;
 use roo_testkit::disk::{Damage, files_by_zxid, used_length};
 use roo_testkit::servers::{free_ports, metric_of};
 use roo_testkit::session::Session;

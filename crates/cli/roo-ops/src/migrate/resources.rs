@@ -135,7 +135,7 @@ fn disk_findings(
 mod tests {
     use roo_status::health::Severity;
     use roo_store::disk::Space;
-    use roo_store::sim_disk::SimDisk;
+    use roo_store::disk::simulated::SimDisk;
 
     use super::super::tests::problems;
     use super::*;

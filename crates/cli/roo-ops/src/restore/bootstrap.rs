@@ -24,7 +24,7 @@ use roo_state::state::State;
 use roo_status::probe::{ProbedStatus, has_no_data};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
-use roo_store::meta;
+use roo_store::metadata::meta_file;
 use serde_json::json;
 
 use super::new_ensemble;
@@ -154,7 +154,7 @@ pub(crate) fn install(state: &mut State, data_dir: &Path, disk: &Arc<dyn Disk>) 
     new_ensemble::write(state, &staging, &[], disk)?;
     // Move the snapshot's directory last: its presence tells the next run that the restore is
     // complete.
-    for name in [meta::NAME, VERSION_DIR] {
+    for name in [meta_file::NAME, VERSION_DIR] {
         commit_file(&staging.join(name), &data_dir.join(name)).with_context(error_context)?;
     }
     fs::remove_dir_all(&staging).with_context(error_context)

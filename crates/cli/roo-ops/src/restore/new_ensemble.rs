@@ -15,8 +15,7 @@ use jiff::Timestamp;
 use roo_history::replay::Replay;
 use roo_history::snapshot::{LoadSettings, read_snapshot, write_snapshot};
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::WallTime;
-use roo_proto::ids::{ServerId, Zxid};
+use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::path::CONFIG;
 use roo_shell::output::Output;
 use roo_shell::shell::{commit_file, temp_path};
@@ -25,7 +24,7 @@ use roo_state::state::State;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::file_name::Compression;
-use roo_store::meta;
+use roo_store::metadata::meta_file;
 use roo_units::size;
 use serde_json::json;
 
@@ -164,7 +163,7 @@ pub(super) fn write(
             }
         }
         let now = WallTime(Timestamp::now().as_millisecond());
-        meta::assign_cluster_id(disk.as_ref(), dir, state.last_zxid(), cluster_id, now)?;
+        meta_file::assign_cluster_id(disk.as_ref(), dir, state.last_zxid(), cluster_id, now)?;
         if let Some((id, _)) = members.get(index) {
             fs::write(dir.join("myid"), format!("{}\n", id.0)).with_context(write_error)?;
         }
@@ -232,7 +231,7 @@ Servers that still have the old data are refused, so none of them can bring it b
 
 #[cfg(test)]
 mod tests {
-    use roo_store::sim_disk::SimDisk;
+    use roo_store::disk::simulated::SimDisk;
 
     use super::*;
 

@@ -22,7 +22,7 @@ use roo_shell::connect::{self, ConnectArguments};
 use roo_shell::failure::Failure;
 use roo_shell::terminal;
 use roo_status::status::Product;
-use roo_store::ensemble_file::FALLBACK_FILE;
+use roo_store::metadata::ensemble_file::FALLBACK_FILE;
 use tempfile::NamedTempFile;
 
 use super::HostArguments;

@@ -12,9 +12,9 @@ use roo_proto::ensemble::{
 };
 use roo_proto::ids::ServerId;
 use roo_proto::settings::Listen;
-use roo_store::ensemble_file::RememberedEnsembles;
 use roo_store::error::StoreError;
-use roo_store::meta;
+use roo_store::metadata::ensemble_file::RememberedEnsembles;
+use roo_store::metadata::meta_file;
 
 use super::{ConfigResult, Settings};
 use crate::dynamic::{ConfigFiles, is_member_key};
@@ -389,7 +389,7 @@ impl Settings {
     /// Reads the ensemble in which this server last served. Errors are ignored here; they are
     /// reported when the server loads its membership.
     fn read_remembered(&self, config: &ServerConfig) -> RememberedEnsembles {
-        meta::peek_ensembles(&|path| Ok((self.env.read)(path).ok()), &config.data_dir)
+        meta_file::peek_ensembles(&|path| Ok((self.env.read)(path).ok()), &config.data_dir)
     }
 
     fn read_if_exists(&self, files: &ConfigFiles, path: &Path) -> ConfigResult<Option<Entries>> {

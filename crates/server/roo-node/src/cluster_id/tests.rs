@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 use roo_proto::ensemble::{Member, MemberRole, PeerAddress};
 use roo_store::disk::OpenMode;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::recovery::{PlanInputs, StartPlan};
-use roo_store::sim_disk::SimDisk;
 
 use super::*;
 

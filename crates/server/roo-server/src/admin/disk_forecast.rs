@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn only_the_last_day_counts() {
-        let (disk, root) = (roo_store::sim_disk::SimDisk::new(), "/d".as_ref());
+        let (disk, root) = (roo_store::disk::simulated::SimDisk::new(), "/d".as_ref());
         let (dir, forecast) = (DataDir::unlocked(root, root), DiskForecast::default());
         // The disk fills up for a day, and then stays as it is.
         let day = MAX_SAMPLES as u64;

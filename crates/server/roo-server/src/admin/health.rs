@@ -11,7 +11,7 @@ use roo_proto::ids::{Time, WallTime};
 use roo_status::events::{Event, Kind, Level};
 use roo_status::recovery::{Damage, HealthStatus};
 use roo_store::data_dir::{DataDir, VERSION_DIR};
-use roo_store::health::{Finding, MAX_FINDINGS};
+use roo_store::metadata::health::{Finding, MAX_FINDINGS};
 use roo_telemetry::disk_monitor::DiskUsage;
 use roo_telemetry::event_log::event;
 

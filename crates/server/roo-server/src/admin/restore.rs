@@ -11,7 +11,7 @@ use roo_history::snapshot::{LoadedSnapshot, read_state, write_snapshot};
 use roo_node::cleanup::{clean_up_after, kept_upto};
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
-use roo_store::history_replacement::keep_only;
+use roo_store::repair::history_replacement::keep_only;
 use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::snapshot_file::SnapshotReader;
 use roo_store::space::{FileSizes, SnapshotPlan, Volumes};

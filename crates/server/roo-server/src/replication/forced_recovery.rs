@@ -20,7 +20,7 @@ use roo_proto::ids::ServerId;
 use roo_replica::Role;
 use roo_replica::event::Event;
 use roo_store::disk::OsDisk;
-use roo_store::mailbox::Mailbox;
+use roo_store::repair::mailbox::Mailbox;
 use roo_zab::PeerKind;
 use roo_zab::forced_recovery::{Order, Summary};
 use serde::de::DeserializeOwned;

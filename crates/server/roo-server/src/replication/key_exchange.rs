@@ -18,8 +18,7 @@ use roo_peer::PeerLinks;
 use roo_proto::ids::{ServerId, SessionId, Time};
 use roo_replica::event::{ConnId, Connect, Event};
 use roo_replica::{Replica, Role};
-use roo_store::disk::Disk;
-use roo_store::small_file;
+use roo_store::disk::{Disk, small_file};
 use roo_zab::{PeerKind, is_quorum};
 
 use crate::shared::Shared;

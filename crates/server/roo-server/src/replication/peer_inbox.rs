@@ -15,7 +15,7 @@ use roo_peer::{ClientPortNumbers, ClusterId, PeerEvent, PeerEvents};
 use roo_proto::ids::ServerId;
 use roo_replica::event::Event;
 use roo_replica::peer_message::PeerMessage;
-use roo_store::salvage;
+use roo_store::repair::salvage;
 use roo_telemetry::counters::Counters;
 use roo_telemetry::stats::in_ms;
 use roo_zab::message::{LinkId, PeerKind};

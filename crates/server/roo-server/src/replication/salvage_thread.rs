@@ -1,4 +1,4 @@
-//! Runs [`roo_store::salvage`] while damaged logs keep the ensemble from electing a leader.
+//! Runs [`roo_store::repair::salvage`] while damaged logs keep the ensemble from electing a leader.
 //!
 //! A *salvage* rebuilds a damaged log from the records that the members can still read.
 
@@ -12,7 +12,7 @@ use roo_proto::recovery::Cause;
 use roo_replica::Role;
 use roo_store::history::HistoryRecord;
 use roo_store::recovery::Loader;
-use roo_store::salvage::{Host, Salvage};
+use roo_store::repair::salvage::{Host, Salvage};
 
 use crate::shared::Shared;
 use crate::storage::load_settings;

@@ -10,9 +10,9 @@ use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
 use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use roo_peer::secret::{PersistProven, ProvenServers, SecretConfig};
-use roo_store::disk::{Disk, read_small};
+use roo_store::disk::{Disk, read_small, small_file};
 use roo_store::error::StoreError;
-use roo_store::{meta, small_file};
+use roo_store::metadata::meta_file;
 use thiserror::Error;
 
 /// The file that lists the servers that have proved that they know the secret, beside `myid`.
@@ -167,7 +167,7 @@ fn load_for_member(
 /// it yet. Any other server requires it from all peers.
 fn initial_proven_servers(disk: &dyn Disk, data_dir: &Path) -> Result<ProvenServers, SecretError> {
     let mut proven = ProvenServers::default();
-    if !meta::has_served(disk, data_dir) {
+    if !meta_file::has_served(disk, data_dir) {
         proven.all = true;
         // This must be durable before the server serves.
         let text = proven.to_text();
@@ -206,7 +206,7 @@ fn persist(disk: Arc<dyn Disk>, path: PathBuf) -> PersistProven {
 mod tests {
     use roo_config::parse::from_arguments;
     use roo_proto::ids::{ServerId, WallTime, Zxid};
-    use roo_store::sim_disk::SimDisk;
+    use roo_store::disk::simulated::SimDisk;
 
     use super::*;
 
@@ -231,7 +231,7 @@ mod tests {
     /// Leaves the files of a member that has served.
     fn serve(disk: &dyn Disk) {
         let dir = Path::new("/d");
-        meta::assign_cluster_id(disk, dir, Zxid::ZERO, 1, WallTime(0)).unwrap();
+        meta_file::assign_cluster_id(disk, dir, Zxid::ZERO, 1, WallTime(0)).unwrap();
         small_file::replace(disk, &dir.join(EPOCH_FILE), b"1").unwrap();
     }
 

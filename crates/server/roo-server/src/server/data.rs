@@ -17,11 +17,10 @@ use roo_peer::secret::SecretConfig;
 use roo_proto::ensemble::{Endpoints, is_wildcard};
 use roo_proto::ids::Zxid;
 use roo_store::data_dir::DataDir;
-use roo_store::disk::Disk;
+use roo_store::disk::overlay::OverlayDisk;
+use roo_store::disk::{Disk, small_file};
 use roo_store::error::StoreError;
-use roo_store::overlay_disk::OverlayDisk;
-use roo_store::retention;
-use roo_store::small_file;
+use roo_store::purge;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
@@ -188,11 +187,11 @@ pub fn purge_data(
     let disk = encryption_keys::disk(config)?;
 
     let dir = DataDir::unlocked(&config.data_dir, &config.data_log_dir);
-    Ok(retention::purge(
+    Ok(purge::purge(
         disk.as_ref(),
         &dir,
-        retain.max(retention::MIN_RETAINED),
-        retention::Exemptions::default(),
+        retain.max(purge::MIN_RETAINED),
+        purge::Exemptions::default(),
     )?
     .files)
 }

@@ -16,12 +16,13 @@ use roo_node::membership;
 use roo_node::start::{LoadedNode, OnDamage};
 use roo_proto::ids::Zxid;
 use roo_store::data_dir::{self, DataDir, VERSION_DIR};
+use roo_store::disk::overlay::OverlayDisk;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::error::StoreError;
-use roo_store::mailbox::Mailbox;
-use roo_store::overlay_disk::OverlayDisk;
-use roo_store::state_file::StoredState;
-use roo_store::{meta, retirement};
+use roo_store::metadata::meta_file;
+use roo_store::metadata::state_file::StoredState;
+use roo_store::repair::mailbox::Mailbox;
+use roo_store::repair::rejoin;
 pub use roo_zab::forced_recovery::{Order, Refusal, Summary, Survey};
 
 use super::{StartError, StoredData, open_dir};
@@ -43,7 +44,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub fn is_running(data_dir: &Path) -> Result<bool, StartError> {
     // If the lookup fails, the next step reports the error.
     let may_exist = |name| data_dir.join(name).try_exists().unwrap_or(true);
-    if ![VERSION_DIR, "myid", meta::NAME].into_iter().any(may_exist) {
+    if ![VERSION_DIR, "myid", meta_file::NAME]
+        .into_iter()
+        .any(may_exist)
+    {
         return Err(StartError::Store(StoreError::Layout {
             path: data_dir.to_path_buf(),
             what: format!("not a data directory, because it has no {VERSION_DIR}"),
@@ -125,8 +129,8 @@ pub fn examine(config: &ServerConfig) -> Result<Option<DataLoss>, StartError> {
     };
     let forced = overlay();
     let node = open(config, &forced, OnDamage::Accept)?;
-    let [before, after] =
-        [&disk, &forced].map(|disk| meta::read_ensembles(disk.as_ref(), &config.data_dir).active);
+    let [before, after] = [&disk, &forced]
+        .map(|disk| meta_file::read_ensembles(disk.as_ref(), &config.data_dir).active);
     let state = StoredState::read(disk.as_ref(), &config.data_dir.join(VERSION_DIR));
     Ok(Some(DataLoss {
         problem,
@@ -161,7 +165,7 @@ fn open(
 /// If the server is running, or the disk fails.
 pub fn rejoin(config: &ServerConfig) -> Result<Vec<PathBuf>, StartError> {
     let dir = DataDir::open(&OsDisk, &config.data_dir, &config.data_log_dir, true)?;
-    Ok(retirement::retire(
+    Ok(rejoin::retire(
         &OsDisk,
         &dir,
         &file_timestamp(Clock::new().wall()),

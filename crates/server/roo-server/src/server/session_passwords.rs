@@ -9,9 +9,8 @@ use roo_config::ServerConfig;
 use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use roo_peer::secret::{ProvenServers, SecretConfig};
 use roo_replica::session_keys::SessionKeys;
-use roo_store::disk::Disk;
+use roo_store::disk::{Disk, small_file};
 use roo_store::error::StoreError;
-use roo_store::small_file;
 
 use crate::replication::key_exchange;
 use crate::security::peer_secret;
@@ -113,7 +112,7 @@ mod tests {
     use std::path::Path;
 
     use roo_config::parse::from_arguments;
-    use roo_store::sim_disk::SimDisk;
+    use roo_store::disk::simulated::SimDisk;
 
     use super::*;
 

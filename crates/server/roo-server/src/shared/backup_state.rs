@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roo_config::ServerConfig;
 use roo_proto::ids::{Time, Zxid};
-use roo_store::retention::UnsavedLogs;
+use roo_store::purge::UnsavedLogs;
 
 /// Why the backup doesn't work.
 #[derive(Clone, Debug)]

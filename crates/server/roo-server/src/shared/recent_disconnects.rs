@@ -11,8 +11,7 @@ use roo_base::limits;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
 use roo_state::access::user_name;
-use roo_store::disk::Disk;
-use roo_store::small_file;
+use roo_store::disk::{Disk, small_file};
 use roo_telemetry::line_file::{LineFile, MAX_APPENDED_BYTES};
 
 use crate::shared::io_handle::NO_SESSION;

@@ -9,18 +9,18 @@ use roo_base::clock::Clock;
 use roo_config::ServerConfig;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
-use roo_store::health::Health;
+use roo_store::metadata::health::Health;
 use roo_store::space::Volumes;
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::SyncTimer;
 use roo_telemetry::traces::Traces;
 
-use super::applied_state::AppliedState;
-use super::backup_state::BackupState;
-use super::inbox::Inbox;
-use super::scrub_state::ScrubState;
-use super::snapshot_publisher::SnapshotPublisher;
-use super::{EnsembleView, Shared};
+use crate::shared::applied_state::AppliedState;
+use crate::shared::backup_state::BackupState;
+use crate::shared::inbox::Inbox;
+use crate::shared::scrub_state::ScrubState;
+use crate::shared::snapshot_publisher::SnapshotPublisher;
+use crate::shared::{EnsembleView, Shared};
 
 /// Handles to the fields of [`Shared`] with the same names.
 pub struct StorageContext {

@@ -18,8 +18,8 @@ use roo_replica::event::Event;
 use roo_store::data_dir::has_disk_space;
 use roo_store::error::StoreError;
 use roo_store::file_name::SnapshotFile;
-use roo_store::retention::Exemptions;
-use roo_store::scrub::UncachedDisk;
+use roo_store::purge::Exemptions;
+use roo_store::repair::scrub::UncachedDisk;
 use roo_store::space::{FileSizes, SnapshotPlan, Volume, Volumes};
 use roo_units::size;
 

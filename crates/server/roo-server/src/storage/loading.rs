@@ -15,8 +15,8 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::error::{REPAIR, StoreError};
 use roo_store::file_name::SnapshotFile;
+use roo_store::metadata::state_file::StoredState;
 use roo_store::recovery::{Loader, OpenReport};
-use roo_store::state_file::StoredState;
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::stats::in_ms;
 

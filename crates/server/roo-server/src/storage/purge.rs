@@ -5,7 +5,7 @@ use std::time::Duration;
 use roo_config::ServerConfig;
 use roo_node::cleanup::PurgePolicy;
 use roo_store::error::StoreError;
-use roo_store::retention::{self, Exemptions, PurgeReport};
+use roo_store::purge::{self, Exemptions, PurgeReport};
 use roo_telemetry::counters::Counters;
 
 use crate::shared::storage_context::StorageContext;
@@ -24,7 +24,7 @@ impl Purge {
     pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
         (config.purge_interval_ms > 0).then(|| Self {
             policy: PurgePolicy {
-                retain: config.snap_retain_count.max(retention::MIN_RETAINED),
+                retain: config.snap_retain_count.max(purge::MIN_RETAINED),
                 is_configured: config.is_purge_configured,
             },
             interval: Duration::from_millis(config.purge_interval_ms),
@@ -44,7 +44,7 @@ impl Purge {
         shared: &StorageContext,
         exemptions: Exemptions,
     ) -> Result<usize, StoreError> {
-        let report = retention::purge(
+        let report = purge::purge(
             shared.disk.as_ref(),
             &shared.dir,
             self.policy.retain,

@@ -13,7 +13,7 @@ use roo_node::scrub::{Repair, ScrubAbort, Scrubber};
 use roo_replica::Role;
 use roo_store::disk::Disk;
 use roo_store::file_name::SnapshotFile;
-use roo_store::scrub::{OldFiles, UncachedDisk};
+use roo_store::repair::scrub::{OldFiles, UncachedDisk};
 use roo_telemetry::counters::Counters;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;

@@ -10,8 +10,8 @@ use roo_proto::ids::ServerId;
 use roo_server::server::RunningServer;
 use roo_server::storage::node_config;
 use roo_store::disk::OsDisk;
-use roo_store::ensemble_file::RememberedEnsembles;
-use roo_store::meta;
+use roo_store::metadata::ensemble_file::RememberedEnsembles;
+use roo_store::metadata::meta_file;
 use roo_testkit::servers::{await_mode, free_ports};
 use roo_testkit::text::assert_contains;
 
@@ -20,9 +20,9 @@ use crate::ensemble::{configured, member_dir};
 /// The ensemble in force when a server starts with these lines.
 fn active(dir: &Path, lines: &str) -> Ensemble {
     let mut member = node_config(&configured(dir, lines)).member.unwrap();
-    let mut remembered = meta::read_ensembles(&OsDisk, &dir.join("data"));
+    let mut remembered = meta_file::read_ensembles(&OsDisk, &dir.join("data"));
     load_membership(&mut member, &mut remembered);
-    meta::write_sample(&OsDisk, &dir.join("data"), remembered).unwrap();
+    meta_file::write_sample(&OsDisk, &dir.join("data"), remembered).unwrap();
     member.ensemble
 }
 
@@ -31,7 +31,7 @@ fn remember(dir: &Path, text: &str) {
         active: Some(Ensemble::parse(text).unwrap()),
         ..RememberedEnsembles::default()
     };
-    meta::write_sample(&OsDisk, &dir.join("data"), known).unwrap();
+    meta_file::write_sample(&OsDisk, &dir.join("data"), known).unwrap();
 }
 
 #[test]

@@ -8,11 +8,11 @@ use futures_util::{StreamExt, stream};
 use proptest::prelude::*;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::OpenMode;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::file_name::{Compression, list_logs};
 use roo_store::log::record::Batch;
 use roo_store::log::writer::{LogOptions, LogWriter};
-use roo_store::retention::{Exemptions, PurgeReport, UnsavedLogs, purge};
-use roo_store::sim_disk::SimDisk;
+use roo_store::purge::{Exemptions, PurgeReport, UnsavedLogs, purge};
 use roo_store::snapshot_file::{SnapshotWriter, Trailer};
 
 use super::*;

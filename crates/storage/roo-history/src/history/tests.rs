@@ -1,8 +1,8 @@
 use roo_proto::txn;
 use roo_store::disk::OpenMode;
+use roo_store::disk::simulated::SimDisk;
 use roo_store::file_name::{Compression, log_name};
 use roo_store::log::WholeLog;
-use roo_store::sim_disk::SimDisk;
 
 use super::*;
 use crate::snapshot::{LoadedSnapshot, write_snapshot};

@@ -3,11 +3,11 @@ use std::path::PathBuf;
 use proptest::prelude::*;
 
 use super::*;
+use crate::disk::simulated::SimDisk;
 use crate::file_name::{Compression, list_logs, list_snapshots, log_name};
 use crate::keys::generate;
 use crate::log::reader::{LogWarning, Record};
 use crate::log::record::{RECORD_OVERHEAD, encode_record};
-use crate::sim_disk::SimDisk;
 use crate::snapshot_file::{Trailer, looks_complete};
 use crate::testing::faults::overwrite;
 use crate::testing::{self, begin_snapshot, disk_with, log_writer, payload, record};

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use crate::aligned_buffer::AlignedBuffer;
+use crate::disk::aligned_buffer::AlignedBuffer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 
 /// A memory alignment, in bytes, that satisfies direct I/O on any device.
@@ -179,8 +179,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::disk::simulated::SimDisk;
     use crate::disk::{OsDisk, read_full_at};
-    use crate::sim_disk::SimDisk;
 
     fn read(disk: &dyn Disk, path: &Path) -> Vec<u8> {
         let file = disk.open(path, OpenMode::Read).unwrap();

@@ -351,8 +351,8 @@ impl LogWriter {
 mod tests {
     use super::*;
     use crate::disk::OsDisk;
+    use crate::disk::simulated::SimDisk;
     use crate::log::FILE_HEADER_LEN;
-    use crate::sim_disk::SimDisk;
 
     #[test]
     fn a_device_with_larger_blocks_is_written_through_the_cache() {

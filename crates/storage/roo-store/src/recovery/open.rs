@@ -22,20 +22,20 @@ use super::plan::Mode;
 use super::scan::{ExpectedLogs, Loss, Scan, scan};
 use super::{Loader, OpenReport, Settings, StartPlan, make_durable};
 use crate::data_dir::DataDir;
-use crate::disk::{Disk, DiskTask};
-use crate::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
-use crate::epoch_file::{self, EpochFile, Epochs};
+use crate::disk::{Disk, DiskTask, small_file};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::file_name::{LogFile, TEMPORARY_PREFIX, list_logs, list_snapshots, log_name};
-use crate::history_replacement::{move_logs, move_snapshots};
 use crate::injected_bugs::{self, Bug};
 use crate::log::reader::{FileReader, LogWarning};
 use crate::log::truncate::{copy_file, copy_records};
-use crate::log_location::{self, LogLocation};
+use crate::metadata::ensemble_file::{FALLBACK_FILE, FALLBACK_NEXT_FILE};
+use crate::metadata::epoch_file::{self, EpochFile, Epochs};
+use crate::metadata::log_location::{self, LogLocation};
+use crate::metadata::state_file::StoredState;
+use crate::metadata::syntax;
+use crate::repair::history_replacement::{move_logs, move_snapshots};
 use crate::replaced_files::{Reason, ReplacedFiles};
-use crate::state_file::StoredState;
 use crate::store::{Store, refuse_endless_repairs};
-use crate::{metadata_file, small_file};
 
 /// An epoch file that is further ahead of `roo.state` than this is considered damaged, rather than
 /// written by another program.
@@ -526,7 +526,7 @@ impl<'a> Startup<'a> {
     fn prepare_files(&self) -> Result<(), StoreError> {
         let (disk, dir) = (self.disk.as_ref(), self.dir);
         for path in &self.plan.paths {
-            metadata_file::finish_replacing(disk, path)?;
+            syntax::finish_replacing(disk, path)?;
         }
         // An ensemble started from a copy ignores the original's dynamic configuration only while
         // `roo.meta` has the original's addresses, so remove the configuration before those are

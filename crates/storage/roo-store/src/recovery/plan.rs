@@ -15,13 +15,13 @@ use roo_proto::recovery::Cause;
 use super::origin::{Origin, Shutdown};
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
-use crate::epoch_file::{self, EpochFile};
 use crate::error::{IoContext, REPAIR, StoreError};
-use crate::health::MAX_FINDINGS;
-use crate::log_location::{Layout, LogLocation, next_pair_id};
-use crate::meta::{self, ClusterRecord, Meta};
-use crate::metadata_file;
-use crate::state_file::{self, StoredState};
+use crate::metadata::epoch_file::{self, EpochFile};
+use crate::metadata::health::MAX_FINDINGS;
+use crate::metadata::log_location::{Layout, LogLocation, next_pair_id};
+use crate::metadata::meta_file::{self, ClusterRecord, Meta};
+use crate::metadata::state_file::{self, StoredState};
+use crate::metadata::syntax;
 
 /// The inputs of a plan that don't come from the disk.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ struct Files {
 
 impl Files {
     fn read(disk: &dyn Disk, dir: &DataDir) -> Result<Self, StoreError> {
-        let read_file = metadata_file::reader(disk);
+        let read_file = syntax::reader(disk);
         let meta = StoreError::keep_damage(Meta::find(&read_file, dir.root()))?;
         let state = StoreError::keep_damage(StoredState::find(&read_file, &dir.snapshots))?;
         let file_id = |path: &PathBuf| disk.file_id(path).at("examine", path);
@@ -290,9 +290,10 @@ impl StartPlan {
             Err(error) => Some(error.clone()),
             // A missing `roo.meta` is only damage if a start has been completed here. An
             // interrupted first start may have written just `roo.state`.
-            Ok(None) if !is_copy && files.was_used && files.state().is_some() => {
-                Some(missing(dir.root().join(meta::NAME), "the file is missing"))
-            }
+            Ok(None) if !is_copy && files.was_used && files.state().is_some() => Some(missing(
+                dir.root().join(meta_file::NAME),
+                "the file is missing",
+            )),
             Ok(_) => None,
         };
         for error in meta_damage

@@ -19,7 +19,7 @@ use crate::file_name::{SnapshotFile, list_logs};
 use crate::history::HistoryRecord;
 use crate::injected_bugs::{self, Bug};
 use crate::log::reader::{LogReader, LogWarning, Record, last_zxid};
-use crate::predecessors::{Continuity, Predecessors};
+use crate::metadata::predecessors::{Continuity, Predecessors};
 
 /// What `roo.state` says about the logs.
 pub(super) struct ExpectedLogs {

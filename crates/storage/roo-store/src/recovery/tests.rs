@@ -2,11 +2,11 @@ use std::io;
 
 use super::*;
 use crate::data_dir::DataDir;
+use crate::disk::simulated::{Crash, SimDisk};
 use crate::encryption::tests::disks;
 use crate::file_name::Compression;
 use crate::log::reader::FileEnd;
-use crate::retention::Exemptions;
-use crate::sim_disk::{Crash, SimDisk};
+use crate::purge::Exemptions;
 use crate::snapshot_file::Trailer;
 use crate::testing::{
     begin_snapshot, data_dir, log_writer, payload, read_logs, read_snapshot, record,
@@ -43,7 +43,7 @@ fn run(disk: &SimDisk) -> (i64, Option<StoreError>) {
                 write_snapshot(disk, &dir, zxid)?;
             }
             if batch == 10 {
-                crate::retention::purge(disk, &dir, 3, Exemptions::default())?;
+                crate::purge::purge(disk, &dir, 3, Exemptions::default())?;
             }
         }
         Ok(())

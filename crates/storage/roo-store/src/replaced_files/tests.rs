@@ -1,6 +1,6 @@
 use super::*;
-use crate::sim_disk::SimDisk;
-use crate::small_file;
+use crate::disk::simulated::SimDisk;
+use crate::disk::small_file;
 use crate::testing::data_dir;
 
 fn put_aside(disk: &SimDisk, reason: Reason, date: &str, bytes: usize) -> ReplacedFiles {

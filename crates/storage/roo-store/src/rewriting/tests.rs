@@ -3,11 +3,11 @@ use std::io;
 use roo_proto::ids::Zxid;
 
 use super::*;
+use crate::disk::simulated::{Crash, SimDisk};
 use crate::encryption::tests::keys;
 use crate::file_name::Compression;
 use crate::log::reader::Record;
 use crate::replaced_files::{Reason, ReplacedFiles};
-use crate::sim_disk::{Crash, SimDisk};
 use crate::snapshot_file::Trailer;
 use crate::testing::{
     begin_snapshot, data_dir, log_writer, payload, read_logs, read_snapshot, record,

@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::disk::simulated::{Crash, SimDisk};
 use crate::file_name::list_snapshots;
-use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::content;
 use crate::testing::{begin_snapshot, disk_with, read_snapshot as read};
 

@@ -12,8 +12,8 @@ use roo_proto::recovery::Recovering;
 
 use super::Store;
 use crate::error::StoreError;
-use crate::history_replacement::{move_logs, move_snapshots};
-use crate::predecessors::Predecessors;
+use crate::metadata::predecessors::Predecessors;
+use crate::repair::history_replacement::{move_logs, move_snapshots};
 use crate::replaced_files::ReplacedFiles;
 
 impl Store {

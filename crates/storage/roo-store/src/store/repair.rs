@@ -1,5 +1,5 @@
 //! Repairs damaged files from what the running server has in memory. The damage is found by a
-//! *scrub* ([`crate::scrub`]), the server's background check of its own files.
+//! *scrub* ([`crate::repair::scrub`]), the server's background check of its own files.
 //!
 //! All appended records must have been synced when these methods are called. Their errors leave the
 //! store usable: ending the process would lose the only good copy.
@@ -10,16 +10,15 @@ use roo_proto::ids::Zxid;
 use roo_proto::recovery::Position;
 
 use super::Store;
-use crate::disk::Disk;
-use crate::epoch_file::{self, EpochFile};
+use crate::disk::{Disk, small_file};
 use crate::error::StoreError;
 use crate::file_name::{LogFile, SnapshotFile, list_logs};
-use crate::history_replacement::{move_oldest, move_snapshots};
-use crate::log_location::{self, LogLocation, PAIR_FILE};
+use crate::metadata::epoch_file::{self, EpochFile};
+use crate::metadata::log_location::{self, LogLocation, PAIR_FILE};
+use crate::repair::history_replacement::{move_oldest, move_snapshots};
+use crate::repair::salvage::KnownHistory;
+use crate::repair::scrub::{Baseline, UncachedDisk};
 use crate::replaced_files::ReplacedFiles;
-use crate::salvage::KnownHistory;
-use crate::scrub::{Baseline, UncachedDisk};
-use crate::small_file;
 
 impl Store {
     /// Captures what the files must contain, for a scrub to compare them with. Returns `None` while

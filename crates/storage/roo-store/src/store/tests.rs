@@ -7,11 +7,11 @@ use roo_proto::lineage::EpochStart;
 
 use super::*;
 use crate::disk::layer::Operation;
+use crate::disk::simulated::{Crash, SimDisk};
 use crate::encryption::tests::disks;
 use crate::file_name::zxid_in_name;
 use crate::log::reader::FileReader;
 use crate::replaced_files::Reason;
-use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{content, crash_at_every_step, edit};
 use crate::testing::hooked_disk::hooked;
 use crate::testing::server::{
@@ -507,7 +507,7 @@ fn a_crash_at_any_step_of_many_elections_loses_no_epoch_and_no_predecessor() {
 
 #[test]
 fn an_epoch_is_not_written_into_a_state_file_that_is_gone_or_damaged() {
-    let state = path(crate::state_file::NAME);
+    let state = path(crate::metadata::state_file::NAME);
     for is_gone in [true, false] {
         let disk = member_disk();
         let mut server = intact(&disk);

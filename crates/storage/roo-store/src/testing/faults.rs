@@ -11,12 +11,11 @@ use rustix::io::Errno;
 use super::hooked_disk::hooked;
 use super::server::path;
 use crate::disk::layer::Operation;
-use crate::disk::{Disk, SECTOR};
+use crate::disk::simulated::{Crash, SimDisk};
+use crate::disk::{Disk, SECTOR, small_file};
 use crate::error::StoreError;
 use crate::file_name::list_logs;
 use crate::log::reader::FileReader;
-use crate::sim_disk::{Crash, SimDisk};
-use crate::small_file;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {

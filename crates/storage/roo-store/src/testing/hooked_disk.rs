@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::layer::{DiskLayer, Operation};
+use crate::disk::simulated::SimDisk;
 use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::sim_disk::SimDisk;
 
 type Hook = Arc<dyn Fn(Operation<'_>) -> io::Result<()> + Send + Sync>;
 

@@ -12,13 +12,13 @@ use roo_proto::recovery::{Cause, WitnessedZxids};
 use super::payload;
 use crate::data_dir::DataDir;
 use crate::disk::Disk;
-use crate::epoch_file::EpochFile;
+use crate::disk::simulated::SimDisk;
 use crate::error::StoreError;
 use crate::file_name::{Compression, SnapshotFile};
 use crate::log::writer::LogOptions;
+use crate::metadata::epoch_file::EpochFile;
 use crate::recovery::{self, Loader, OpenReport, PlanInputs, Settings, StartPlan};
 use crate::replaced_files::{Reason, ReplacedFiles};
-use crate::sim_disk::SimDisk;
 use crate::snapshot_file::{SnapshotReader, SnapshotWriter, Trailer};
 use crate::store::Store;
 

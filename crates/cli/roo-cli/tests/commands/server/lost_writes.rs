@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use roo_store::disk::OsDisk;
-use roo_store::meta;
+use roo_store::metadata::meta_file;
 use roo_testkit::cluster::{Cluster, Member};
 use roo_testkit::servers::{metric_of, output_of};
 use roo_testkit::session::Session;
@@ -55,7 +55,7 @@ fn diverge(dir: &Path, lines: &[&str], removed: &str, writes: usize, restarts: u
     write(&cluster[0], "old", 10);
     for member in &cluster.members {
         let read = || {
-            meta::Meta::read(&OsDisk, member.data_dir())
+            meta_file::Meta::read(&OsDisk, member.data_dir())
                 .unwrap()
                 .unwrap()
         };

@@ -7,7 +7,7 @@ use std::process::Command;
 use roo_proto::lineage::MAX_EPOCHS;
 use roo_proto::recovery::Recovering;
 use roo_store::disk::OsDisk;
-use roo_store::state_file::StoredState;
+use roo_store::metadata::state_file::StoredState;
 use roo_testkit::disk::copy_dir;
 use roo_testkit::servers::{await_mode, free_ports, output_of};
 use roo_testkit::session::Session;

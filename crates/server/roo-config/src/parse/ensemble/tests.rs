@@ -286,8 +286,9 @@ fn an_observer_needs_no_line() {
     // A reconfiguration may give this one a vote.
     assert!(!guest("reconfigEnabled=true").0);
     // This one keeps its vote until the new list takes effect.
-    let remembered = roo_store::ensemble_file::parse("[in force]\nserver.1=a:1:2\nserver.4=d:1:2");
-    meta::write_sample(
+    let remembered =
+        roo_store::metadata::ensemble_file::parse("[in force]\nserver.1=a:1:2\nserver.4=d:1:2");
+    meta_file::write_sample(
         &roo_store::disk::OsDisk,
         dir.dir.path(),
         remembered.unwrap(),

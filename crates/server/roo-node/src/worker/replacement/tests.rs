@@ -5,10 +5,10 @@ use roo_proto::jute::{self, DecodeError};
 use roo_proto::recovery::{ClusterId, Recovering};
 use roo_replica::durable_log::DurableLog;
 use roo_store::disk::Disk;
+use roo_store::disk::simulated::{Crash, SimDisk};
 use roo_store::file_name::{Compression, SnapshotFile};
 use roo_store::log::writer::LogOptions;
 use roo_store::recovery::Loader;
-use roo_store::sim_disk::{Crash, SimDisk};
 
 use super::*;
 use crate::cluster_id::tests::follow;

@@ -15,7 +15,7 @@ use roo_replica::{Replica, Role};
 use roo_status::expiration::own_certificate_ms;
 use roo_status::status::TreeMemory;
 use roo_store::disk::Space;
-use roo_store::health::Health;
+use roo_store::metadata::health::Health;
 use roo_store::space::Volume;
 use roo_telemetry::disk_monitor::DiskUsage;
 use roo_units::DAY_MS;

@@ -279,7 +279,7 @@ impl LogReader {
         if !self.files.is_empty() || self.durable_mark.is_none_or(|mark| log.zxid <= mark) {
             return Ok(false);
         }
-        let sector = crate::small_file::read(self.disk.as_ref(), &log.path, SECTOR)?;
+        let sector = crate::disk::small_file::read(self.disk.as_ref(), &log.path, SECTOR)?;
         Ok(sector.is_some_and(|sector| last_nonzero(&sector).is_none()))
     }
 

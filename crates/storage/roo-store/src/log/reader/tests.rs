@@ -4,9 +4,9 @@ use proptest::prelude::*;
 
 use super::directory::MAX_REPETITIONS;
 use super::*;
+use crate::disk::simulated::SimDisk;
 use crate::file_name::log_name;
 use crate::log::record::TXN_HEADER_LEN;
-use crate::sim_disk::SimDisk;
 use crate::testing::{disk_with, read_logs, record};
 
 const DIR: &str = "/d";

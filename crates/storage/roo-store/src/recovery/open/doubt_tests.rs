@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
 use crate::disk::layer::Operation;
+use crate::disk::simulated::{Crash, SimDisk};
+use crate::metadata::{meta_file, state_file};
 use crate::recovery::PlanInputs;
-use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{content, crash_at_every_step, edit};
 use crate::testing::hooked_disk::hooked;
 use crate::testing::server::{
     MEMBER, NOW, ROOT, STANDALONE, Server, ZxidLoader, path, settings, zxids,
 };
 use crate::testing::{log_writer, record};
-use crate::{meta, state_file};
 
 fn remove(disk: &SimDisk, names: &[&str]) {
     for name in names {
@@ -24,7 +24,7 @@ fn remove(disk: &SimDisk, names: &[&str]) {
 }
 
 fn remove_meta(disk: &SimDisk) {
-    small_file::remove(disk, &Path::new(ROOT).join(meta::NAME)).unwrap();
+    small_file::remove(disk, &Path::new(ROOT).join(meta_file::NAME)).unwrap();
 }
 
 fn put(disk: &SimDisk, name: &str, text: &str) {

@@ -8,10 +8,10 @@ use fastrand::Rng;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::Cause;
 
+use crate::disk::simulated::SimDisk;
 use crate::disk::{Disk, SECTOR};
 use crate::error::StoreError;
-use crate::retention::{self, Exemptions};
-use crate::sim_disk::SimDisk;
+use crate::purge::{self, Exemptions};
 use crate::testing::faults::content;
 use crate::testing::server::{MEMBER, ROOT, STANDALONE, Server, ZxidLoader, settings};
 
@@ -45,10 +45,9 @@ impl Run {
             0..3 => server.store.roll()?,
             3..6 => drop(server.snapshot(last)?),
             6 => {
-                self.has_purged |=
-                    !retention::purge(&self.disk, &server.dir, 3, Exemptions::default())?
-                        .files
-                        .is_empty()
+                self.has_purged |= !purge::purge(&self.disk, &server.dir, 3, Exemptions::default())?
+                    .files
+                    .is_empty()
             }
             7 if self.next.epoch() > 0 => {
                 self.next = Zxid::new(self.next.epoch() + 1, 1);

@@ -7,11 +7,12 @@ use roo_proto::ids::WallTime;
 use super::*;
 use crate::disk::SECTOR;
 use crate::disk::layer::Operation;
+use crate::disk::simulated::{Crash, SimDisk};
 use crate::encryption::tests::disks;
-use crate::health::MAX_FINDINGS;
-use crate::predecessors::Predecessors;
+use crate::metadata::health::MAX_FINDINGS;
+use crate::metadata::predecessors::Predecessors;
+use crate::metadata::{meta_file, state_file};
 use crate::recovery::MAX_CANDIDATES;
-use crate::sim_disk::{Crash, SimDisk};
 use crate::testing::faults::{
     Fault, assert_logs_have_no_gap, content, crash_at_every_step, edit, overwrite, used_len,
 };
@@ -20,7 +21,6 @@ use crate::testing::server::{
     MEMBER, NOW, ROOT, STANDALONE, Server, ZxidLoader, path, settings, whole_history, zxids,
 };
 use crate::testing::{log_writer, record};
-use crate::{meta, state_file};
 
 mod any_fault;
 
@@ -390,7 +390,10 @@ fn either_metadata_file_restores_the_cluster_id_and_the_membership() {
     let (mut server, old) = Server::with_history(&original, MEMBER);
     server.store.meta().change(|it| it.cluster.id.id = 77);
     server.activate(3).unwrap();
-    for file in [Path::new(ROOT).join(meta::NAME), path(state_file::NAME)] {
+    for file in [
+        Path::new(ROOT).join(meta_file::NAME),
+        path(state_file::NAME),
+    ] {
         for fault in Fault::ALL {
             let damaged = fault.apply(&original.after_kill(), &old, &file).unwrap();
             let server = Server::start(&damaged, MEMBER).unwrap();
@@ -399,7 +402,7 @@ fn either_metadata_file_restores_the_cluster_id_and_the_membership() {
                 (cluster.id.id, cluster.ensembles.active.unwrap().version),
                 (77, 3)
             );
-            assert_eq!(server.cause().is_none(), file.ends_with(meta::NAME));
+            assert_eq!(server.cause().is_none(), file.ends_with(meta_file::NAME));
         }
     }
 }
@@ -409,7 +412,7 @@ fn a_full_disk_does_not_end_the_start_and_the_next_one_writes_the_files() {
     let disk = disk_of(STANDALONE);
     make_apaches(&disk);
     let full = hooked(&disk, |operation| match operation {
-        Operation::Sync(path) if meta::is_staged(path) => Err(ErrorKind::StorageFull.into()),
+        Operation::Sync(path) if meta_file::is_staged(path) => Err(ErrorKind::StorageFull.into()),
         _ => Ok(()),
     });
     for (disk, has_room) in [(full, false), (shared(&disk), true)] {
@@ -417,7 +420,7 @@ fn a_full_disk_does_not_end_the_start_and_the_next_one_writes_the_files() {
             Server::start(&disk, STANDALONE).unwrap().history,
             whole_history()
         );
-        let found = meta::Meta::read(disk.as_ref(), Path::new(ROOT)).unwrap();
+        let found = meta_file::Meta::read(disk.as_ref(), Path::new(ROOT)).unwrap();
         assert_eq!(found.is_some(), has_room);
     }
 }
@@ -490,7 +493,7 @@ fn a_wrong_digest_is_a_doubt_unless_another_program_wrote_it_for_a_standalone_se
 
 fn make_apaches(disk: &SimDisk) {
     remove(disk, state_file::NAME);
-    small_file::remove(disk, &Path::new(ROOT).join(meta::NAME)).unwrap();
+    small_file::remove(disk, &Path::new(ROOT).join(meta_file::NAME)).unwrap();
 }
 
 #[test]

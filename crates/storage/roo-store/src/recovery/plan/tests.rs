@@ -6,12 +6,12 @@ use std::sync::Arc;
 use roo_proto::ids::Zxid;
 
 use super::*;
+use crate::disk::simulated::{Crash, SimDisk};
+use crate::disk::small_file;
 use crate::log::writer::LogOptions;
-use crate::log_location::{PAIR_FILE, read_pair_id, require_apaches_logs};
-use crate::meta::{CLOCK_SET_MS, MAX_MOVES, assign_cluster_id, has_served};
+use crate::metadata::log_location::{PAIR_FILE, read_pair_id, require_apaches_logs};
+use crate::metadata::meta_file::{CLOCK_SET_MS, MAX_MOVES, assign_cluster_id, has_served};
 use crate::recovery::open::save_metadata;
-use crate::sim_disk::{Crash, SimDisk};
-use crate::small_file;
 use crate::store::Store;
 use crate::testing::faults::Fault;
 use crate::testing::{data_dir, disk_with, record};

@@ -33,7 +33,7 @@ fn a_member_with_any_fault_in_any_file_has_everything_or_is_recovering() {
                 assert_eq!(server.history, whole_history());
                 assert_eq!((epochs.accepted, epochs.current), (2, 2));
                 assert_eq!(
-                    meta::read_ensembles(disk, Path::new(ROOT))
+                    meta_file::read_ensembles(disk, Path::new(ROOT))
                         .active
                         .unwrap()
                         .version,

@@ -4,12 +4,12 @@ use roo_proto::lineage::{self, EpochStart};
 use roo_proto::recovery::Cause;
 
 use super::*;
-use crate::disk::SECTOR;
+use crate::disk::simulated::{Crash, SimDisk};
+use crate::disk::{SECTOR, small_file};
 use crate::history::HistoryReader;
-use crate::sim_disk::{Crash, SimDisk};
+use crate::metadata::{meta_file, state_file};
 use crate::testing::faults::{content, edit};
 use crate::testing::server::{MAX_PAYLOAD, MEMBER, ROOT, Server, path};
-use crate::{meta, small_file, state_file};
 
 /// Enough epochs for the table to fill up twice.
 const LAST_EPOCH: u32 = 800;
@@ -130,7 +130,7 @@ fn a_directory_of_apache_may_have_any_number_of_epochs() {
     let disk = SimDisk::new();
     catch_up(&mut Server::on(&disk, MEMBER), 1..=LAST_EPOCH);
     small_file::remove(&disk, &path(state_file::NAME)).unwrap();
-    small_file::remove(&disk, &std::path::Path::new(ROOT).join(meta::NAME)).unwrap();
+    small_file::remove(&disk, &std::path::Path::new(ROOT).join(meta_file::NAME)).unwrap();
     for _ in 0..2 {
         assert_intact(&disk, LAST_EPOCH);
     }

@@ -9,15 +9,15 @@ use std::{fmt, io};
 
 use roo_proto::ids::Zxid;
 
+use super::epoch_file::EpochFile;
+use super::meta_file::{self, Meta};
+use super::state_file;
+use super::syntax::{self, FORMAT, Fields, staged_path};
 use crate::data_dir::{DataDir, LOCK_FILE, VERSION_DIR};
-use crate::disk::{Disk, OpenMode};
-use crate::epoch_file::EpochFile;
+use crate::disk::{Disk, OpenMode, small_file};
 use crate::error::{IoContext, StoreError};
 use crate::file_name::{LogFile, list_logs, list_snapshots};
 use crate::log::reader::last_zxid;
-use crate::meta::{self, Meta};
-use crate::metadata_file::{self, FORMAT, Fields, staged_path};
-use crate::{small_file, state_file};
 
 /// The name of the file in a separate log directory.
 pub const PAIR_FILE: &str = "roo.pair";
@@ -237,7 +237,7 @@ pub fn require_apaches_logs(
         opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     };
     let files = data_dir.join(VERSION_DIR);
-    let metadata = [data_dir.join(meta::NAME), files.join(state_file::NAME)];
+    let metadata = [data_dir.join(meta_file::NAME), files.join(state_file::NAME)];
     let own_files = metadata.into_iter().flat_map(|it| [staged_path(&it), it]);
     let is_ours = !own_files.chain([data_dir.join(LOCK_FILE)]).all(is_missing);
     if is_ours || is_missing(files.join(EpochFile::Current.name())) {
@@ -263,7 +263,7 @@ pub fn require_apaches_logs(
 
 pub(crate) fn read_pair_id(disk: &dyn Disk, logs: &Path) -> Result<Option<u64>, StoreError> {
     let path = logs.join(PAIR_FILE);
-    let bytes = metadata_file::reader(disk)(&path)?;
+    let bytes = syntax::reader(disk)(&path)?;
     let decode = |bytes: Vec<u8>| Fields::decode(&bytes, &path, 0, |it| it.number("pair"));
     bytes.map(decode).transpose()
 }
@@ -272,7 +272,7 @@ pub(crate) fn read_pair_id(disk: &dyn Disk, logs: &Path) -> Result<Option<u64>, 
 pub(crate) fn write_pair_id(disk: &dyn Disk, logs: &Path, id: u64) -> Result<(), StoreError> {
     let path = logs.join(PAIR_FILE);
     let content = small_file::with_checksum(&format!("format={FORMAT}\npair={id:016x}\n"));
-    if metadata_file::reader(disk)(&path).is_ok_and(|it| it.as_ref() == Some(&content)) {
+    if syntax::reader(disk)(&path).is_ok_and(|it| it.as_ref() == Some(&content)) {
         return Ok(());
     }
     small_file::replace(disk, &path, &content)

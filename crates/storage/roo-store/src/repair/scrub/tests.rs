@@ -5,15 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use roo_proto::ids::ServerId;
 
 use super::*;
-use crate::disk::OpenMode;
+use crate::disk::simulated::{Crash, SimDisk};
+use crate::disk::{OpenMode, small_file};
 use crate::encryption::tests::disks;
 use crate::error::IoContext;
 use crate::file_name::Compression;
 use crate::log::record::RECORD_HEADER_LEN;
+use crate::purge::{Exemptions, purge};
 use crate::replaced_files::Reason;
-use crate::retention::{Exemptions, purge};
-use crate::sim_disk::{Crash, SimDisk};
-use crate::small_file;
 use crate::snapshot_file::Trailer;
 use crate::testing::faults::{
     Fault, assert_logs_have_no_gap, content, crash_at_every_step, edit, overwrite, used_len,

@@ -25,8 +25,8 @@ use crate::disk::Disk;
 use crate::error::{REPAIR, StoreError};
 use crate::file_name::{LogFile, SnapshotFile, list_logs, list_snapshots};
 use crate::log::reader::{FileEnd, FileReader};
-use crate::predecessors::{Continuity, Predecessors};
-use crate::retention::MIN_RETAINED;
+use crate::metadata::predecessors::{Continuity, Predecessors};
+use crate::purge::MIN_RETAINED;
 use crate::snapshot_file::{ends_early, looks_complete};
 pub use uncached_disk::UncachedDisk;
 

@@ -35,7 +35,7 @@ use crate::file_name::{TEMPORARY_PREFIX, list_logs, log_name};
 use crate::history::HistoryRecord;
 use crate::log::WholeLog;
 use crate::log::append_file::AppendFile;
-use crate::predecessors::Predecessors;
+use crate::metadata::predecessors::Predecessors;
 use crate::replaced_files::{MAX_DAMAGED_DIRS, damaged_since};
 
 /// What a salvage needs from the server around it.

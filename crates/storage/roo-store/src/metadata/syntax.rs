@@ -7,10 +7,10 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::disk::small_file::{self, without_checksum};
 use crate::disk::{Disk, DiskFile, OpenMode, SyncTarget, sync_all};
 use crate::error::{IoContext, REPAIR, StoreError};
 use crate::injected_bugs::{self, Bug};
-use crate::small_file::{self, without_checksum};
 
 /// The value of the key `format`. It rises only if older servers would misread a file: they ignore
 /// keys that they don't know.

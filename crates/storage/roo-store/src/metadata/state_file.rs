@@ -24,14 +24,14 @@ use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::lineage::{Branch, EpochStart, Lineage};
 use roo_proto::recovery::{Cause, Position, Recovering, WitnessedZxids};
 
+use super::epoch_file::Epochs;
+use super::health::Health;
+use super::meta_file::ClusterRecord;
+use super::predecessors::Predecessors;
+use super::syntax::{self, FORMAT, Fields, ReadFile};
+use crate::disk::small_file::{self, CHECKSUM_LEN, put_hex, with_checksum};
 use crate::disk::{Disk, DiskFile, OpenMode, SECTOR};
-use crate::epoch_file::Epochs;
 use crate::error::{IoContext, StoreError};
-use crate::health::Health;
-use crate::meta::ClusterRecord;
-use crate::metadata_file::{self, FORMAT, Fields, ReadFile};
-use crate::predecessors::Predecessors;
-use crate::small_file::{self, CHECKSUM_LEN, put_hex, with_checksum};
 
 /// The name of the file.
 pub const NAME: &str = "roo.state";
@@ -93,7 +93,7 @@ impl StoredState {
     /// # Errors
     /// If it's damaged or can't be read. While a server writes marks, they can seem damaged.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StoreError> {
-        Ok(Self::find(&metadata_file::reader(disk), dir)?.map(|(state, _)| state))
+        Ok(Self::find(&syntax::reader(disk), dir)?.map(|(state, _)| state))
     }
 
     /// Returns the content, and the path of the file that has it.
@@ -101,7 +101,7 @@ impl StoredState {
         read_file: ReadFile<'_>,
         dir: &Path,
     ) -> Result<Option<(Self, PathBuf)>, StoreError> {
-        metadata_file::read(read_file, &dir.join(NAME), |bytes, path| {
+        syntax::read(read_file, &dir.join(NAME), |bytes, path| {
             Self::decode(bytes, path, 3)
         })
     }
@@ -112,7 +112,7 @@ impl StoredState {
     /// If the file is damaged or can't be read.
     pub fn read_predecessors(disk: &dyn Disk, dir: &Path) -> Result<Predecessors, StoreError> {
         let decode = |bytes: &[u8], path: &Path| Self::decode(bytes, path, 1);
-        let found = metadata_file::read(&metadata_file::reader(disk), &dir.join(NAME), decode)?;
+        let found = syntax::read(&syntax::reader(disk), &dir.join(NAME), decode)?;
         Ok(found.unwrap_or_default().0.predecessors)
     }
 
@@ -331,7 +331,7 @@ impl StateFile {
 
     /// Whether the file is the one that was saved, and has exactly this content.
     pub(crate) fn matches(&self, disk: &dyn Disk, state: &StoredState) -> Result<bool, StoreError> {
-        let found = metadata_file::reader(disk)(&self.path)?;
+        let found = syntax::reader(disk)(&self.path)?;
         Ok(found == Some(state.content())
             && disk.file_id(&self.path).at("examine", &self.path)? == state.file_id)
     }
@@ -348,7 +348,7 @@ impl StateFile {
         state: &mut StoredState,
     ) -> Result<(), StoreError> {
         self.is_saved = false;
-        self.file = Some(metadata_file::replace(disk, &self.path, |file_id| {
+        self.file = Some(syntax::replace(disk, &self.path, |file_id| {
             state.file_id = file_id;
             state.content()
         })?);

@@ -209,7 +209,7 @@ impl DiskFile for MemoryFile {
 mod tests {
     use super::*;
     use crate::disk::read_small;
-    use crate::sim_disk::SimDisk;
+    use crate::disk::simulated::SimDisk;
 
     #[test]
     fn changes_are_visible_but_the_other_disk_stays_as_it_was() {

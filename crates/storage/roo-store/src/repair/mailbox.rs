@@ -6,10 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use crate::data_dir::VERSION_DIR;
-use crate::disk::Disk;
+use crate::disk::{Disk, small_file};
 use crate::error::StoreError;
 use crate::file_name::TEMPORARY_PREFIX;
-use crate::small_file;
 
 /// The maximum length of a message.
 const MAX_BYTES: usize = 16 << 20;

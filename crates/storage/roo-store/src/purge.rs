@@ -194,8 +194,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::disk::simulated::SimDisk;
     use crate::file_name::Compression;
-    use crate::sim_disk::SimDisk;
     use crate::testing::{data_dir, log_writer, read_logs, record};
 
     fn put(disk: &SimDisk, path: &Path) {

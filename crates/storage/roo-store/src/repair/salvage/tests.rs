@@ -6,10 +6,10 @@ use roo_proto::lineage::EpochStart;
 
 use super::*;
 use crate::disk::SECTOR;
+use crate::disk::simulated::SimDisk;
 use crate::encryption::tests::disks;
 use crate::log::reader::{FileReader, LogReader};
 use crate::log::record::{RECORD_HEADER_LEN, TXN_HEADER_LEN};
-use crate::sim_disk::SimDisk;
 use crate::testing::faults::{content, crash_at_every_step, edit};
 use crate::testing::server::{
     MAX_PAYLOAD, Server, ZxidLoader, path, settings, whole_history, zxids,

@@ -8,9 +8,8 @@ use std::path::Path;
 
 use roo_proto::ids::Zxid;
 
-use crate::disk::{Disk, DiskTask};
+use crate::disk::{Disk, DiskTask, small_file};
 use crate::error::StoreError;
-use crate::small_file;
 
 /// The size limit of an epoch file, in bytes.
 const MAX_TEXT: usize = 64;
@@ -186,7 +185,7 @@ mod tests {
 
     use super::*;
     use crate::disk::read_small;
-    use crate::sim_disk::{Crash, SimDisk};
+    use crate::disk::simulated::{Crash, SimDisk};
 
     fn disk() -> (SimDisk, PathBuf) {
         let (disk, dir) = (SimDisk::new(), PathBuf::from("/d/version-2"));

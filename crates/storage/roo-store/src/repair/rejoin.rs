@@ -4,12 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
+use super::history_replacement::{move_logs, move_snapshots};
 use crate::data_dir::DataDir;
-use crate::disk::Disk;
+use crate::disk::{Disk, small_file};
 use crate::error::{IoContext, StoreError};
-use crate::history_replacement::{move_logs, move_snapshots};
+use crate::metadata::{ensemble_file, meta_file, syntax};
 use crate::replaced_files::{Reason, ReplacedFiles};
-use crate::{ensemble_file, meta, metadata_file, small_file};
 
 /// Moves the data to `version-2.retired-DATE`, and forgets the history and the ensemble to which it
 /// belonged. `myid` and the secrets stay. Returns the new directories.
@@ -38,12 +38,12 @@ pub fn retire(disk: &dyn Disk, dir: &DataDir, date: &str) -> Result<Vec<PathBuf>
     }
     small_file::remove(
         disk,
-        &metadata_file::staged_path(&dir.root().join(meta::NAME)),
+        &syntax::staged_path(&dir.root().join(meta_file::NAME)),
     )?;
     for name in [
         ensemble_file::FALLBACK_FILE,
         ensemble_file::FALLBACK_NEXT_FILE,
-        meta::NAME,
+        meta_file::NAME,
     ] {
         small_file::remove(disk, &dir.root().join(name))?;
     }

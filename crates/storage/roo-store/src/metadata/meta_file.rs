@@ -10,16 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use roo_proto::ids::{WallTime, Zxid};
 use roo_proto::recovery::ClusterId;
 
+use super::ensemble_file::{self, RememberedEnsembles};
+use super::epoch_file::{self, EpochFile};
+use super::log_location::LogLocation;
+use super::state_file::StoredState;
+use super::syntax::{self, FORMAT, Fields};
+pub use super::syntax::{ReadFile, is_staged};
 use crate::data_dir::VERSION_DIR;
 use crate::disk::Disk;
-use crate::ensemble_file::{self, RememberedEnsembles};
-use crate::epoch_file::{self, EpochFile};
+use crate::disk::small_file::{self, with_checksum};
 use crate::error::{IoContext, StoreError};
-use crate::log_location::LogLocation;
-use crate::metadata_file::{self, FORMAT, Fields};
-pub use crate::metadata_file::{ReadFile, is_staged};
-use crate::small_file::{self, with_checksum};
-use crate::state_file::StoredState;
 
 /// The name of the file.
 pub const NAME: &str = "roo.meta";
@@ -151,7 +151,7 @@ impl Meta {
     /// # Errors
     /// If the file is damaged or can't be read.
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, StoreError> {
-        Ok(Self::find(&metadata_file::reader(disk), data_dir)?.map(|(meta, _)| meta))
+        Ok(Self::find(&syntax::reader(disk), data_dir)?.map(|(meta, _)| meta))
     }
 
     /// Returns the content, and the path of the file that has it.
@@ -159,7 +159,7 @@ impl Meta {
         read_file: ReadFile<'_>,
         data_dir: &Path,
     ) -> Result<Option<(Self, PathBuf)>, StoreError> {
-        metadata_file::read(read_file, &data_dir.join(NAME), Self::decode)
+        syntax::read(read_file, &data_dir.join(NAME), Self::decode)
     }
 
     /// Records the directory's current `file_id`. If it has changed, the directory is a copy: its
@@ -290,7 +290,7 @@ impl MetaFile {
         let mut saved = lock(&self.saved);
         let current = self.get();
         if saved.take().is_none_or(|saved| saved != current) {
-            metadata_file::replace(self.disk.as_ref(), &self.path, |_| current.encode())?;
+            syntax::replace(self.disk.as_ref(), &self.path, |_| current.encode())?;
         }
         *saved = Some(current);
         Ok(())
@@ -304,8 +304,7 @@ impl MetaFile {
     ) -> Result<(), StoreError> {
         let mut saved = lock(&self.saved);
         if let Some(expected) = &*saved {
-            let found =
-                metadata_file::read(&metadata_file::reader(uncached), &self.path, Meta::decode);
+            let found = syntax::read(&syntax::reader(uncached), &self.path, Meta::decode);
             let matches =
                 found.map(|it| it.is_some_and(|(it, _)| it.encode() == expected.encode()));
             if small_file::needs_repair(&self.path, matches, findings)? {
@@ -335,7 +334,7 @@ pub fn peek_ensembles(read_file: ReadFile<'_>, data_dir: &Path) -> RememberedEns
 /// [`peek_ensembles`] on a disk.
 #[must_use]
 pub fn read_ensembles(disk: &dyn Disk, data_dir: &Path) -> RememberedEnsembles {
-    peek_ensembles(&metadata_file::reader(disk), data_dir)
+    peek_ensembles(&syntax::reader(disk), data_dir)
 }
 
 /// Writes a `roo.meta` that remembers `ensembles`, for tests of the code that reads it.
