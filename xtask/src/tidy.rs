@@ -41,7 +41,7 @@ const KNOBS: &str = "crates/core/roo-proto/src/knob.rs";
 const PURE_FILES: &[&str] = &["crates/client/roo-client/src/session"];
 
 /// The crate that the simulator shares with the server. It uses `std`, but must be deterministic.
-const NODE_CRATE: &str = "crates/server/roo-node/src";
+const NODE_CRATE: &str = "crates/server/roo-persistence/src";
 
 /// What [`NODE_CRATE`] must not use.
 const NONDETERMINISTIC: &[&str] = &[

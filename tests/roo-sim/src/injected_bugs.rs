@@ -35,7 +35,7 @@ pub enum BugLocation {
     Leases,
     /// In what a learner does when its leader reports the end of a session: nothing.
     SessionEnds,
-    /// In roo-store or roo-node.
+    /// In roo-store or roo-persistence.
     Store(StoreBug),
     /// In when snapshots are published: without waiting for the log.
     Publication,
@@ -542,7 +542,7 @@ fn storage_options(place: BugLocation, plain: Options) -> Options {
     }
 }
 
-/// The options for a bug in roo-node.
+/// The options for a bug in roo-persistence.
 #[cfg(feature = "injected-bugs")]
 fn node_options(bug: StoreBug, plain: Options) -> Options {
     match bug {

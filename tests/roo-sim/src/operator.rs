@@ -8,7 +8,7 @@ mod salvage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roo_node::diagnosis::election_wait_reason;
+use roo_persistence::diagnosis::election_wait_reason;
 use roo_store::disk::simulated::SimDisk;
 
 use crate::fact::Entry;

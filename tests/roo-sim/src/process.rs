@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use roo_node::outbox::Outbox;
+use roo_persistence::outbox::Outbox;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::knob::Knob;

@@ -1,4 +1,4 @@
-//! One server's disk, and the threads that use it. `roo-node` starts the server and executes its jobs;
+//! One server's disk, and the threads that use it. `roo-persistence` starts the server and executes its jobs;
 //! this module only lets the slow steps take time.
 //!
 //! Each thread is a *lane*, which does one piece of work at a time. So snapshots can overtake the log.
@@ -12,10 +12,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roo_base::java_text::file_timestamp;
-use roo_node::cleanup::PurgePolicy;
-use roo_node::config::{MemberConfig, NodeConfig};
-use roo_node::start::{Environment, LoadedNode, Node, OnDamage, Startup, TreeSummary, open_dir};
-use roo_node::worker::{self, Completion, FatalError, Host, Step, StorageWorker, SyncGroup};
+use roo_persistence::cleanup::PurgePolicy;
+use roo_persistence::config::{MemberConfig, PersistenceConfig};
+use roo_persistence::start::{
+    Environment, LoadedNode, Node, OnDamage, Startup, TreeSummary, open_dir,
+};
+use roo_persistence::worker::{self, Completion, FatalError, Host, Step, StorageWorker, SyncGroup};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::knob::Knob;
@@ -350,7 +352,7 @@ impl Storage {
         Ok(StartupState { loaded, node })
     }
 
-    fn config(&self, me: ServerId, options: &Options) -> NodeConfig {
+    fn config(&self, me: ServerId, options: &Options) -> PersistenceConfig {
         let member = MemberConfig {
             me,
             ensemble: Ensemble::clone(&self.host.configured),
@@ -364,7 +366,7 @@ impl Storage {
             sync_enabled: options.observers_keep_logs,
             read_only_mode: options.read_only_after_ms.is_some(),
         };
-        NodeConfig {
+        PersistenceConfig {
             data_dir: ROOT.into(),
             data_log_dir: self.host.log_root.into(),
             creates_directories: true,

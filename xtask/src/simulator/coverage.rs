@@ -18,7 +18,7 @@ const CRATES: &[&str] = &[
     "core/roo-replica",
     "core/roo-state",
     "core/roo-zab",
-    "server/roo-node",
+    "server/roo-persistence",
     "storage/roo-store",
 ];
 

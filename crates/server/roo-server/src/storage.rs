@@ -5,7 +5,7 @@
 //! - `storage_thread`: writes the log, and with `prefill` the zeros ahead of its records
 //! - `snapshot_thread`: writes snapshots, also for [`snapshot_requests`]
 //! - `snapshot_sender`: sends snapshots to learners; both read them through `snapshot_slices`
-//! - `host`: connects the storage worker of `roo-node` to the rest of the server
+//! - `host`: connects the storage worker of `roo-persistence` to the rest of the server
 //! - `scrub_thread`: checks and repairs files
 //! - `backup`: uploads changes to a directory or object storage
 //! - `cleaner`: decides when to `purge`, and frees space on disks that fill up
@@ -31,7 +31,7 @@ use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_config::auth::SASL;
 use roo_history::snapshot::LoadSettings;
-use roo_node::config::{MemberConfig, NodeConfig};
+use roo_persistence::config::{MemberConfig, PersistenceConfig};
 use roo_proto::acl::Id;
 use roo_state::rules::{ReadLimits, Rules};
 use roo_store::log::writer::LogOptions;
@@ -42,8 +42,8 @@ const FREE_BYTES_TO_START: u64 = 1 << 20;
 
 /// The settings that affect the server's files.
 #[must_use]
-pub fn node_config(config: &ServerConfig) -> NodeConfig {
-    NodeConfig {
+pub fn persistence_config(config: &ServerConfig) -> PersistenceConfig {
+    PersistenceConfig {
         data_dir: config.data_dir.clone(),
         data_log_dir: config.data_log_dir.clone(),
         creates_directories: config.datadir_autocreate,
@@ -80,10 +80,10 @@ pub fn node_config(config: &ServerConfig) -> NodeConfig {
     }
 }
 
-/// Whether the server writes a log and snapshots; see [`NodeConfig::keeps_log`].
+/// Whether the server writes a log and snapshots; see [`PersistenceConfig::keeps_log`].
 #[must_use]
 pub fn keeps_log(config: &ServerConfig) -> bool {
-    node_config(config).keeps_log()
+    persistence_config(config).keeps_log()
 }
 
 /// The settings for loading the state from files, derived from `config`.

@@ -1,4 +1,4 @@
-//! Bugs that can be injected into the store and into `roo-node`, to prove that the simulator finds them.
+//! Bugs that can be injected into the store and into `roo-persistence`, to prove that the simulator finds them.
 //!
 //! This requires the feature `injected-bugs`. Without it, the compiler removes the buggy code.
 //!

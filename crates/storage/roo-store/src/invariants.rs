@@ -2,7 +2,7 @@
 //! invariants by name.
 //!
 //! Together, they ensure that after a crash at any moment, the next start either finds a complete
-//! history or detects that it's incomplete. [`Store`](crate::store::Store) and `roo-node` maintain
+//! history or detects that it's incomplete. [`Store`](crate::store::Store) and `roo-persistence` maintain
 //! them while the server runs, and [`recovery`](crate::recovery) relies on them at startup.
 //!
 //! # Terms

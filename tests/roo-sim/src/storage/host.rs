@@ -1,10 +1,10 @@
-//! What `roo-node`'s storage worker needs from a simulated process.
+//! What `roo-persistence`'s storage worker needs from a simulated process.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use roo_node::cluster_id::ClusterIdTracker;
-use roo_node::worker::{BoxedError, EnsembleChange, Host, ReceiveError};
+use roo_persistence::cluster_id::ClusterIdTracker;
+use roo_persistence::worker::{BoxedError, EnsembleChange, Host, ReceiveError};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_replica::durable_log::DurableLog;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use roo_node::cluster_id::ClusterIdTracker;
+use roo_persistence::cluster_id::ClusterIdTracker;
 use roo_proto::recovery::ClusterId;
 use roo_store::metadata::meta_file::Meta;
 use roo_zab::effect::FileEffect;

@@ -1,6 +1,6 @@
 //! The disks of a world, and the snapshots that are read from and written to them.
 
-use roo_node::worker::FatalError;
+use roo_persistence::worker::FatalError;
 use roo_proto::ids::Zxid;
 use roo_proto::recovery::Cause;
 use roo_replica::peer_message::{PeerMessage, SnapshotPart};

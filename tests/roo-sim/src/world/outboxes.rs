@@ -1,8 +1,8 @@
-//! Passes a process's messages and jobs on, unless `roo-node` holds its proposals back for a shared sync.
+//! Passes a process's messages and jobs on, unless `roo-persistence` holds its proposals back for a shared sync.
 
 use std::time::Duration;
 
-use roo_node::group_commit::Messages;
+use roo_persistence::group_commit::Messages;
 use roo_replica::peer_message::PeerMessage;
 use roo_zab::effect::Role;
 use roo_zab::message::LinkId;

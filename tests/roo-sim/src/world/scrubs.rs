@@ -1,9 +1,9 @@
 //! Scrubs: running servers check their files, and repair them. The steps are those of
-//! [`roo_node::scrub`], with simulated time between them.
+//! [`roo_persistence::scrub`], with simulated time between them.
 
 use std::sync::Arc;
 
-use roo_node::scrub::{Pass, Repair, Scrubber};
+use roo_persistence::scrub::{Pass, Repair, Scrubber};
 use roo_proto::ids::Zxid;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;

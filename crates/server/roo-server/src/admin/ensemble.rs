@@ -1,7 +1,7 @@
 //! The server's part in its ensemble: the mode shown to clients, and what admin commands show about
 //! the ensemble.
 
-use roo_node::membership;
+use roo_persistence::membership;
 use roo_proto::ensemble::{ClientAddress, Member, PeerAddress, host_and_port};
 use roo_replica::Role;
 use roo_zab::status::Phase;

@@ -165,7 +165,7 @@ fn warning_text(
 }
 
 impl Admin {
-    /// See [`roo_node::diagnosis::election_wait_reason`].
+    /// See [`roo_persistence::diagnosis::election_wait_reason`].
     pub(super) fn election_wait_reason(&self, zab: &Status) -> Option<Waiting> {
         let me = self.config.ensemble.as_ref()?.me;
         let ensemble = self.shared.ensemble.active.lock().clone();
@@ -174,7 +174,7 @@ impl Admin {
             .iter()
             .filter(|(_, it)| matches!(it.reachable, Some((false, _))));
         let unreachable = unreachable.filter_map(|(id, _)| id);
-        roo_node::diagnosis::election_wait_reason(me, &ensemble, zab, unreachable)
+        roo_persistence::diagnosis::election_wait_reason(me, &ensemble, zab, unreachable)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use roo_base::limits;
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
-use roo_node::membership;
+use roo_persistence::membership;
 use roo_proto::ids::Time;
 use roo_state::state::State;
 use roo_status::status::{

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use roo_base::java_text::file_timestamp;
 use roo_history::snapshot::{LoadedSnapshot, read_state, write_snapshot};
-use roo_node::cleanup::{clean_up_after, kept_upto};
+use roo_persistence::cleanup::{clean_up_after, kept_upto};
 use roo_proto::ids::Zxid;
 use roo_store::error::StoreError;
 use roo_store::repair::history_replacement::keep_only;
@@ -100,7 +100,7 @@ impl Admin {
         keep_only(disk, &self.dir, restored, &mut replaced)?;
         let kept_upto = kept_upto(
             &cluster_id.meta().get(),
-            crate::storage::node_config(&self.config).purge,
+            crate::storage::persistence_config(&self.config).purge,
         );
         cluster_id.lower_purge_exemption(None);
         clean_up_after(

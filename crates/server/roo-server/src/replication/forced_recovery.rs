@@ -29,7 +29,7 @@ use tokio::sync::oneshot::Receiver;
 use self::messages::{Answer, Answers, EncodedSummary, Request, Response, encode};
 use crate::shared::Shared;
 use crate::shared::inbox::{self, Input};
-use crate::storage::node_config;
+use crate::storage::persistence_config;
 
 /// Asks for the server's [`Answer`].
 pub(super) const SUMMARY: &[u8] = b"recover: summary";
@@ -146,7 +146,7 @@ fn running_peers(shared: &Shared, summary: &Summary) -> BTreeMap<i64, bool> {
 }
 
 fn own_answer(shared: &Shared) -> Option<Answer> {
-    let keeps_log = node_config(&shared.config.lock()).keeps_log();
+    let keeps_log = persistence_config(&shared.config.lock()).keeps_log();
     let (summary, role) = inbox::query(&shared.inbox, REPLICA_TIMEOUT, move |replica| {
         Some((replica.zab()?.summary(keeps_log), replica.role()))
     })??;

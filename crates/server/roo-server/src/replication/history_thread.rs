@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use roo_base::limits;
-use roo_node::clones::without_foreign_ensemble;
 use roo_peer::PeerLinks;
+use roo_persistence::clones::without_foreign_ensemble;
 use roo_replica::event::Event;
 use roo_replica::peer_message::proposal_of;
 use roo_store::error::StoreError;

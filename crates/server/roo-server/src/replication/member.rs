@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use roo_config::ServerConfig;
 use roo_config::ensemble::EnsembleConfig;
-use roo_node::membership::with_configured_servers;
 use roo_peer::login::Logins;
 use roo_peer::secret::SecretConfig;
 use roo_peer::{ClientPortNumbers, Joiners, Parameters, PeerEvents, PeerLinks, PeerTls};
+use roo_persistence::membership::with_configured_servers;
 use roo_proto::ensemble::{Ensemble, fingerprint};
 use roo_proto::ids::ServerId;
 use roo_proto::settings::Listen;

@@ -12,8 +12,8 @@ use roo_base::random::random;
 use roo_config::ensemble::EnsembleConfig;
 use roo_config::{ServerConfig, encryption_keys};
 use roo_credentials::admin_token::{AdminToken, TOKEN_FILE};
-use roo_node::start::{self, Environment, LoadedNode, OnDamage, Startup};
 use roo_peer::secret::SecretConfig;
+use roo_persistence::start::{self, Environment, LoadedNode, OnDamage, Startup};
 use roo_proto::ensemble::{Endpoints, is_wildcard};
 use roo_proto::ids::Zxid;
 use roo_store::data_dir::DataDir;
@@ -26,10 +26,10 @@ use super::StartError;
 use super::session_passwords::SessionPasswords;
 use crate::security::peer_secret;
 use crate::storage::loading::{LoadedState, TreeLoader};
-use crate::storage::{load_settings, node_config};
+use crate::storage::{load_settings, persistence_config};
 
 pub(super) fn open_dir(config: &ServerConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
-    start::open_dir(&node_config(config), disk)
+    start::open_dir(&persistence_config(config), disk)
 }
 
 /// Replaces the admin token, so that copies of the directory contain none that is valid for long.
@@ -94,7 +94,7 @@ impl StoredData {
         let startup = Startup::new(
             Arc::clone(disk),
             dir,
-            node_config(config),
+            persistence_config(config),
             environment,
             on_damage,
             &has_alias,

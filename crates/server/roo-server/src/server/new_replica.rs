@@ -4,7 +4,7 @@
 use roo_base::random::random;
 use roo_config::ServerConfig;
 use roo_config::auth::{SASL, X509};
-use roo_node::start::Node;
+use roo_persistence::start::Node;
 use roo_proto::ids::Time;
 use roo_proto::settings::ReadMode;
 use roo_replica::reaper::ReaperRules;

@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use roo_base::fatal::restart_process;
 use roo_base::limits;
 use roo_history::snapshot::verify_snapshot;
-use roo_node::cleanup::{log_limits, log_rate_limit, make_room, purge_replaced, purge_retained};
+use roo_persistence::cleanup::{
+    log_limits, log_rate_limit, make_room, purge_replaced, purge_retained,
+};
 use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
 use roo_store::data_dir::has_disk_space;

@@ -1,4 +1,4 @@
-//! The real server's implementation of `Host`; the simulator has another. Through it, `roo-node`'s
+//! The real server's implementation of `Host`; the simulator has another. Through it, `roo-persistence`'s
 //! storage worker, which changes the data files, reaches the tree in memory, the configuration
 //! files, and the leader's snapshot, which arrives from the network in parts called *slices*.
 
@@ -9,9 +9,9 @@ use crc32fast::Hasher;
 use roo_base::fatal::{fatal, fatal_data_error};
 use roo_base::random::random;
 use roo_history::snapshot::trailer;
-use roo_node::membership::with_configured_servers;
-use roo_node::worker::{BoxedError, EnsembleChange, FatalError, Host, ReceiveError};
 use roo_peer::Permit;
+use roo_persistence::membership::with_configured_servers;
+use roo_persistence::worker::{BoxedError, EnsembleChange, FatalError, Host, ReceiveError};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{WallTime, Zxid};
 use roo_replica::durable_log::DurableLog;

@@ -76,7 +76,7 @@ impl TreeLoader {
 
 impl Loader for TreeLoader {
     fn has_nodes(&self) -> bool {
-        self.replay.state.tree.node_count() > roo_node::cluster_id::SYSTEM_NODES
+        self.replay.state.tree.node_count() > roo_persistence::cluster_id::SYSTEM_NODES
     }
 
     fn load_snapshot(&mut self, disk: &dyn Disk, file: &SnapshotFile) -> Result<Zxid, StoreError> {

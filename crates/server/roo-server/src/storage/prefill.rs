@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use roo_base::random::random;
-use roo_node::worker::SyncGroup;
+use roo_persistence::worker::SyncGroup;
 use roo_store::error::StoreError;
 use roo_store::log::record::RECORD_OVERHEAD;
 use roo_store::store::Store;

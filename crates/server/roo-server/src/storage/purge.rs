@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roo_config::ServerConfig;
-use roo_node::cleanup::PurgePolicy;
+use roo_persistence::cleanup::PurgePolicy;
 use roo_store::error::StoreError;
 use roo_store::purge::{self, Exemptions, PurgeReport};
 use roo_telemetry::counters::Counters;

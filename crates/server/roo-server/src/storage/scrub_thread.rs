@@ -1,4 +1,4 @@
-//! The thread that regularly checks and repairs all files, with the steps of [`roo_node::scrub`].
+//! The thread that regularly checks and repairs all files, with the steps of [`roo_persistence::scrub`].
 
 use std::io;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use roo_base::limits;
 use roo_config::scrub::ScrubSettings;
 use roo_history::snapshot::verify_snapshot;
-use roo_node::cleanup::{clean_up_after, kept_upto};
-use roo_node::scrub::{Repair, ScrubAbort, Scrubber};
+use roo_persistence::cleanup::{clean_up_after, kept_upto};
+use roo_persistence::scrub::{Repair, ScrubAbort, Scrubber};
 use roo_replica::Role;
 use roo_store::disk::Disk;
 use roo_store::file_name::SnapshotFile;

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use roo_base::limits;
 use roo_history::snapshot::trailer;
-use roo_node::cleanup::make_room;
+use roo_persistence::cleanup::make_room;
 use roo_proto::ids::Zxid;
 use roo_replica::event::Event;
 use roo_state::snapshot::SnapshotMeta;

@@ -16,7 +16,7 @@ use roo_base::buffer_pool::ShrinkTimer;
 use roo_base::limits;
 use roo_base::queue::BatchQueue;
 use roo_config::GroupCommit;
-use roo_node::worker::{Completion, Job, Step, StorageWorker, SyncGroup};
+use roo_persistence::worker::{Completion, Job, Step, StorageWorker, SyncGroup};
 use roo_proto::ids::{Time, Zxid};
 use roo_replica::event::Event;
 use roo_store::store::Store;

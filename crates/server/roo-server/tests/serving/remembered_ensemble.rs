@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use roo_config::parse::Settings;
-use roo_node::membership::load_membership;
+use roo_persistence::membership::load_membership;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_server::server::RunningServer;
-use roo_server::storage::node_config;
+use roo_server::storage::persistence_config;
 use roo_store::disk::OsDisk;
 use roo_store::metadata::ensemble_file::RememberedEnsembles;
 use roo_store::metadata::meta_file;
@@ -19,7 +19,7 @@ use crate::ensemble::{configured, member_dir};
 
 /// The ensemble in force when a server starts with these lines.
 fn active(dir: &Path, lines: &str) -> Ensemble {
-    let mut member = node_config(&configured(dir, lines)).member.unwrap();
+    let mut member = persistence_config(&configured(dir, lines)).member.unwrap();
     let mut remembered = meta_file::read_ensembles(&OsDisk, &dir.join("data"));
     load_membership(&mut member, &mut remembered);
     meta_file::write_sample(&OsDisk, &dir.join("data"), remembered).unwrap();

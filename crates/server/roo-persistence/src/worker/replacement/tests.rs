@@ -12,7 +12,7 @@ use roo_store::recovery::Loader;
 
 use super::*;
 use crate::cluster_id::tests::follow;
-use crate::config::{MemberConfig, NodeConfig};
+use crate::config::{MemberConfig, PersistenceConfig};
 use crate::start::{Environment, LoadedNode, Node, OnDamage, Startup, TreeSummary, open_dir};
 use crate::worker::BoxedError;
 
@@ -78,7 +78,7 @@ fn load(disk: &SimDisk, on_damage: OnDamage) -> Result<LoadedNode, StoreError> {
         sync_enabled: true,
         read_only_mode: false,
     };
-    let config = NodeConfig {
+    let config = PersistenceConfig {
         data_dir: "/d".into(),
         data_log_dir: "/d".into(),
         creates_directories: true,

@@ -31,7 +31,7 @@ use roo_zab::message::LinkId;
 use thiserror::Error;
 
 use crate::cluster_id::ClusterIdTracker;
-use crate::config::NodeConfig;
+use crate::config::PersistenceConfig;
 pub use crate::error::{BoxedError, FatalError};
 
 /// A change to the server's files. `S` is the [`Host::SnapshotSource`].
@@ -187,10 +187,10 @@ const CATCH_UP_BATCH_BYTES: Knob = Knob::new("records per sync", 16 << 20, 1000)
 pub struct StorageWorker {
     disk: Arc<dyn Disk>,
     dir: DataDir,
-    config: NodeConfig,
+    config: PersistenceConfig,
     cluster_id: Arc<ClusterIdTracker>,
     store: Store,
-    /// The result of [`NodeConfig::keeps_log`]. If false, records count as durable without being written.
+    /// The result of [`PersistenceConfig::keeps_log`]. If false, records count as durable without being written.
     keeps_log: bool,
     /// The records that were appended, and aren't durable yet.
     unsynced: SyncGroup,
@@ -205,7 +205,7 @@ impl StorageWorker {
     pub(crate) fn new(
         disk: &Arc<dyn Disk>,
         dir: &DataDir,
-        config: &NodeConfig,
+        config: &PersistenceConfig,
         cluster_id: &Arc<ClusterIdTracker>,
         store: Store,
     ) -> Self {
@@ -227,7 +227,7 @@ impl StorageWorker {
         &mut self.store
     }
 
-    /// See [`NodeConfig::keeps_log`].
+    /// See [`PersistenceConfig::keeps_log`].
     #[must_use]
     pub const fn keeps_log(&self) -> bool {
         self.keeps_log

@@ -10,7 +10,7 @@ use roo_store::injected_bugs::{self, Bug};
 use roo_store::metadata::ensemble_file::RememberedEnsembles;
 use roo_store::recovery::StartPlan;
 
-use crate::config::{MemberConfig, NodeConfig};
+use crate::config::{MemberConfig, PersistenceConfig};
 
 /// Loads the ensemble in which this server last served into `member`. The configured ensemble
 /// doesn't replace it directly: the active one only changes by `reconfig` requests, or when enough
@@ -52,7 +52,7 @@ pub fn load_membership(member: &mut MemberConfig, remembered: &mut RememberedEns
 /// by itself. The active ensemble may still have other voters, and this server would elect itself
 /// without ever hearing from them.
 pub(crate) fn require_known_membership(
-    config: &NodeConfig,
+    config: &PersistenceConfig,
     plan: &mut StartPlan,
 ) -> Result<(), StoreError> {
     let is_alone = |it: &MemberConfig| it.ensemble.tolerated_failures(&[it.me].into()).is_some();

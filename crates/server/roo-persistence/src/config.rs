@@ -12,7 +12,7 @@ use crate::cleanup::PurgePolicy;
 
 /// How a server loads and writes its files.
 #[derive(Clone, Debug)]
-pub struct NodeConfig {
+pub struct PersistenceConfig {
     /// `dataDir`, for snapshots and small files.
     pub data_dir: PathBuf,
     /// `dataLogDir`, for logs.
@@ -71,7 +71,7 @@ pub struct MemberConfig {
     pub read_only_mode: bool,
 }
 
-impl NodeConfig {
+impl PersistenceConfig {
     /// Whether the server writes a log and snapshots. An observer with `syncEnabled=false` copies
     /// everything from its leader after each start, unless it may become a voter.
     #[must_use]

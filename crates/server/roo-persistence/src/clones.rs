@@ -19,7 +19,7 @@ use roo_store::metadata::ensemble_file::RememberedEnsembles;
 use roo_store::recovery::StartPlan;
 use roo_zab::proposal::Proposal;
 
-use crate::config::{MemberConfig, NodeConfig};
+use crate::config::{MemberConfig, PersistenceConfig};
 use crate::membership::{multi_voter_ensemble, names};
 
 /// Answers whether the configuration names one of the given addresses under an alias, such as another
@@ -33,7 +33,7 @@ pub type AliasCheck<'a> = &'a dyn Fn(&Endpoints) -> bool;
 /// forced start makes the directory a clone instead.
 // Compat: C-100 in differences.md: Apache doesn't store the ensemble, and always trusts zoo.cfg.
 pub(crate) fn detach_from_original(
-    config: &NodeConfig,
+    config: &PersistenceConfig,
     plan: &mut StartPlan,
     has_alias: AliasCheck<'_>,
 ) -> Result<(), StoreError> {
@@ -87,7 +87,10 @@ fn forget_backup_and_config(plan: &mut StartPlan) {
 /// Fails if this server votes in a recorded ensemble, and the configuration lists too few of that
 /// ensemble's voters for a quorum. With the recorded quorums, the listed servers could never elect
 /// a leader. With their own, they would accept writes that the other voters never see.
-fn require_quorum(remembered: &RememberedEnsembles, config: &NodeConfig) -> Result<(), StoreError> {
+fn require_quorum(
+    remembered: &RememberedEnsembles,
+    config: &PersistenceConfig,
+) -> Result<(), StoreError> {
     let (ensemble, problem) = match &config.member {
         None => (
             multi_voter_ensemble(remembered.clone()),

@@ -37,7 +37,7 @@ use roo_zab::config::{ConfiguredEnsemble, RecoveredState};
 use crate::cleanup::{clean_up_after, kept_upto, log_lost_writes, make_room};
 use crate::clones::{self, AliasCheck, without_foreign_ensemble};
 use crate::cluster_id::{self, ClusterIdTracker};
-use crate::config::NodeConfig;
+use crate::config::PersistenceConfig;
 use crate::membership::{load_membership, require_known_membership};
 use crate::worker::StorageWorker;
 
@@ -45,7 +45,7 @@ use crate::worker::StorageWorker;
 ///
 /// # Errors
 /// If a directory is missing, unusable or in use.
-pub fn open_dir(config: &NodeConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
+pub fn open_dir(config: &PersistenceConfig, disk: &dyn Disk) -> Result<DataDir, StoreError> {
     let (data_dir, logs) = (&config.data_dir, &config.data_log_dir);
     let member = config.member.as_ref();
     // A voter that was migrated without Apache ZooKeeper's logs could lead with incomplete data, so
@@ -86,7 +86,7 @@ pub struct Startup {
     disk: Arc<dyn Disk>,
     dir: DataDir,
     /// The configuration, corrected with the ensemble that the directory records.
-    pub config: NodeConfig,
+    pub config: PersistenceConfig,
     environment: Environment,
     on_damage: OnDamage,
     plan: StartPlan,
@@ -100,7 +100,7 @@ impl Startup {
     pub fn new(
         disk: Arc<dyn Disk>,
         dir: &DataDir,
-        mut config: NodeConfig,
+        mut config: PersistenceConfig,
         environment: Environment,
         on_damage: OnDamage,
         has_alias: AliasCheck<'_>,
@@ -244,7 +244,7 @@ impl TreeSummary {
 pub struct LoadedNode {
     disk: Arc<dyn Disk>,
     dir: DataDir,
-    config: NodeConfig,
+    config: PersistenceConfig,
     environment: Environment,
     pub store: Store,
     pub opened: OpenReport,
@@ -336,7 +336,7 @@ impl LoadedNode {
 pub struct Node {
     disk: Arc<dyn Disk>,
     dir: DataDir,
-    pub config: NodeConfig,
+    pub config: PersistenceConfig,
     pub cluster_id: Arc<ClusterIdTracker>,
     /// What the start has found.
     pub opened: OpenReport,
@@ -524,7 +524,7 @@ const fn is_fresh(opened: &OpenReport) -> bool {
 }
 
 // Compat: C-19 in differences.md: Apache's server would start at zxid -1.
-fn unexpectedly_empty(dir: &DataDir, config: &NodeConfig) -> StoreError {
+fn unexpectedly_empty(dir: &DataDir, config: &PersistenceConfig) -> StoreError {
     StoreError::Layout {
         path: dir.snapshots.clone(),
         what: "it has no database, and db.autocreate=false forbids creating one".into(),

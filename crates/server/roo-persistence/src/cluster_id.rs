@@ -33,7 +33,7 @@ use roo_zab::effect::{FileEffect, LinkEffect};
 use roo_zab::epoch::EpochKind;
 use roo_zab::message::{LinkId, PeerState};
 
-use crate::config::NodeConfig;
+use crate::config::PersistenceConfig;
 use crate::error::FatalError;
 
 /// How long the files that existed before the server's first start are exempt from purging. It
@@ -46,7 +46,7 @@ pub(crate) fn log_inherited_files(
     disk: &dyn Disk,
     dir: &DataDir,
     meta: &Meta,
-    config: &NodeConfig,
+    config: &PersistenceConfig,
     now: WallTime,
 ) -> Result<(), StoreError> {
     if meta.since_ms == now.0
