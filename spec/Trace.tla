@@ -3,7 +3,7 @@
 (* Checks that recorded runs are behaviours of Epochs.tla. Each step of a  *)
 (* trace must be one of its actions; otherwise TLC stops with an error.    *)
 (*                                                                         *)
-(* `interop spec` generates the module Recorded, which defines Traces.     *)
+(* `e2e spec` generates the module Recorded, which defines Traces.     *)
 (* A step is <<server, kind, numbers...>>; see roo_zab::trace.             *)
 (***************************************************************************)
 EXTENDS Epochs, Sequences, Recorded

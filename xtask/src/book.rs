@@ -9,7 +9,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     build()?;
     let mut call = vec!["book".to_owned()];
     call.extend_from_slice(arguments);
-    crate::interop(&call)
+    crate::e2e(&call)
 }
 
 /// Builds the website.

@@ -79,10 +79,10 @@ fn arm() -> Result<()> {
     let emulated = text(&emulated)?;
     for servers in ["ensemble", "tls"] {
         let clients = ["clients", "--only", "kazoo", "--server", servers];
-        build::run_built("interop", &clients, &[("ROO", emulated)])?;
+        build::run_built("e2e", &clients, &[("ROO", emulated)])?;
     }
     // Servers of both architectures form an ensemble, and restart with each other's files.
-    build::run_built("interop", &["upgrade", "--old", emulated], &[])
+    build::run_built("e2e", &["upgrade", "--old", emulated], &[])
 }
 
 fn require(needed: &[&Tool]) -> Result<()> {

@@ -89,7 +89,7 @@ fn check_names(name: &str, text: &str, errors: &mut Vec<String>) {
                 "docs/",
                 "conf/",
                 "examples/",
-                "tests/interop/",
+                "tests/e2e/",
                 "tests/roo-",
                 "tests/performance/",
                 "xtask/",

@@ -37,7 +37,7 @@ const HELP: &str = "cargo xtask COMMAND
                            run all random tests with new seeds, by default for an hour (docs/internals/search.md)
   fuzz [--minutes N] [TARGET ...]
                            feed random bytes to each decoder, by default for ten minutes (docs/internals/fuzzing.md)
-  interop KIND             test with real servers and clients: `cargo xtask interop --help`
+  e2e KIND                 test with real servers and clients: `cargo xtask e2e --help`
   chaos [--minutes N] [--servers N | --kinds jjr] [--seed S]
                            test an ensemble of real processes with faults (docs/internals/chaos.md)
   spec [--large]           check the TLA+ specifications with TLC (docs/internals/specification.md)
@@ -79,8 +79,8 @@ fn main() -> ExitCode {
         "fix" => fix(),
         "gen" => generate(),
         "tidy" => tidy::run(),
-        "interop" => interop(rest),
-        "chaos" | "spec" => interop(&arguments),
+        "e2e" => e2e(rest),
+        "chaos" | "spec" => e2e(&arguments),
         "bench" | "instructions" => measure(&arguments),
         "fuzz" => fuzz::run(rest),
         "book" => book::run(rest),
@@ -187,7 +187,7 @@ fn fix() -> Result<()> {
 }
 
 /// Builds the server and runs one kind of test against it.
-pub(crate) fn interop(arguments: &[impl AsRef<str>]) -> Result<()> {
+pub(crate) fn e2e(arguments: &[impl AsRef<str>]) -> Result<()> {
     let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
     // These tests need object storage. The others share their build with `cargo test`.
     let features = match arguments.first() {
@@ -195,7 +195,7 @@ pub(crate) fn interop(arguments: &[impl AsRef<str>]) -> Result<()> {
         _ => Features::Default,
     };
     build::programs(features)?;
-    build::run_built("interop", &arguments, &[])
+    build::run_built("e2e", &arguments, &[])
 }
 
 /// Runs a benchmark with the program that packages contain, or with the one that `ROO` names.

@@ -153,7 +153,7 @@ pub(crate) fn test_image(program: &Path) -> Result<()> {
     image::build(&release)?;
     check::image(&release)?;
     let archive = image::archive(&release.out, std::env::consts::ARCH, "");
-    crate::build::run_built("interop", &["containers", &archive], &[])
+    crate::build::run_built("e2e", &["containers", &archive], &[])
 }
 
 impl Release {

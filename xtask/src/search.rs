@@ -129,7 +129,7 @@ impl Search {
         build::programs(self.features)?;
         for (round, left) in rounds(time).enumerate() {
             let variant = ["--servers=3", "--holders", "--servers=5", "--servers=3"][round % 4];
-            self.run_interop(&["chaos", variant], left.min(CHAOS_ROUND))?;
+            self.run_e2e(&["chaos", variant], left.min(CHAOS_ROUND))?;
         }
         Ok(())
     }
@@ -137,16 +137,16 @@ impl Search {
     fn compare_with_apache(&mut self, time: Duration) -> Result<()> {
         build::programs(self.features)?;
         let diff = ["diff", "--keep-going", "--shrink-minutes", "0"];
-        self.run_interop(&diff, time * 2 / 3)?;
+        self.run_e2e(&diff, time * 2 / 3)?;
         let ensembles = ["--ensemble", "3", "--ours", "3", "--round", "250"];
-        self.run_interop(&[&diff[..], &ensembles].concat(), time / 3)
+        self.run_e2e(&[&diff[..], &ensembles].concat(), time / 3)
     }
 
-    fn run_interop(&mut self, arguments: &[&str], time: Duration) -> Result<()> {
+    fn run_e2e(&mut self, arguments: &[&str], time: Duration) -> Result<()> {
         let (seed, minutes) = (fresh_seed().to_string(), minutes(time));
         let arguments = [arguments, &["--seed", &seed, "--minutes", &minutes]].concat();
-        let repeat = format!("cargo xtask interop {}", arguments.join(" "));
-        let mut command = Command::new(build::program("debug", "interop"));
+        let repeat = format!("cargo xtask e2e {}", arguments.join(" "));
+        let mut command = Command::new(build::program("debug", "e2e"));
         self.run_tool(arguments[0], command.args(&arguments), &repeat, time)
     }
 

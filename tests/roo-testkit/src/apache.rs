@@ -1,4 +1,4 @@
-//! Releases of the original Apache ZooKeeper, downloaded from Maven Central to `target/interop`.
+//! Releases of the original Apache ZooKeeper, downloaded from Maven Central to `target/e2e`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -17,7 +17,7 @@ pub struct Release {
     pub version: &'static str,
     /// The newest logback that is compatible with this release's SLF4J.
     logback: &'static str,
-    /// Features of the newest release that this one lacks, as named in `tests/interop/clients/roo`.
+    /// Features of the newest release that this one lacks, as named in `tests/e2e/clients/roo`.
     pub lacks: &'static [&'static str],
 }
 
@@ -88,7 +88,7 @@ pub fn pom(libraries: &[(&str, &str, &str)]) -> String {
     format!(
         r#"<project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>interop</groupId><artifactId>libraries</artifactId><version>1</version>
+  <groupId>e2e</groupId><artifactId>libraries</artifactId><version>1</version>
   <dependencies>
 {dependencies}  </dependencies>
 </project>
@@ -105,14 +105,14 @@ const LOGBACK: &str = r#"<configuration>
 "#;
 
 fn home(release: Release) -> PathBuf {
-    root().join(format!("target/interop/apache-{}", release.version))
+    root().join(format!("target/e2e/apache-{}", release.version))
 }
 
 /// Downloads a Maven project's runtime libraries once and returns their directory.
 pub fn libraries(dir: &Path, pom: &str) -> Result<PathBuf> {
     prepare_once(&dir.join("complete"), pom, || {
         // Maven doesn't lock its local repository.
-        let _lock = lock(&root().join("target/interop/maven.lock"))?;
+        let _lock = lock(&root().join("target/e2e/maven.lock"))?;
         fs::write(dir.join("pom.xml"), pom)?;
         let mut maven = Command::new("mvn");
         maven.args(["-q", "-B", "dependency:copy-dependencies"]);

@@ -45,7 +45,7 @@ pub fn with_preloading(program: PathBuf) -> Result<PathBuf> {
 pub fn launcher(program: &Path) -> Result<PathBuf> {
     let program = program.display().to_string();
     let launcher = root()
-        .join("target/interop/launchers")
+        .join("target/e2e/launchers")
         .join(program.replace('/', "_"));
     let source = root().join("tests/roo-testkit/src/disk/launcher.c");
     prepare_once(

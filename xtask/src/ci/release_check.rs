@@ -20,7 +20,7 @@ const EXCEPT_MEASUREMENTS: &[&str] = &[
     ":!docs/book/src/operations/outages.md",
     ":!docs/book/src/performance*",
     ":!docs/internals/benchmarks*",
-    ":!tests/interop/outages.json",
+    ":!tests/e2e/outages.json",
     ":!tests/performance/results.json",
 ];
 

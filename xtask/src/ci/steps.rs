@@ -199,24 +199,24 @@ pub(super) static STEPS: &[Step] = &[
     nightly("platforms", &[&CROSS_LIBRARIES], |_| cross::check()).group(Group::Background),
     step("tests", &[], tests),
     step("parity sample", &[&IPROUTE], |_| {
-        interop("outages", &["--sample", "--jobs", "4"])
+        e2e("outages", &["--sample", "--jobs", "4"])
     }),
     step("book", &[], book_examples).uses(&[
         &JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL, &CURL,
     ]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
     step("hosts", HOSTS, |_| {
-        interop("hosts", &["--without", "Curator,Kafka"])
+        e2e("hosts", &["--without", "Curator,Kafka"])
     }),
     step("mixed", APACHE, mixed),
-    nightly("api", &[&PYTHON], |_| interop("api", &["--seed", "1"])),
+    nightly("api", &[&PYTHON], |_| e2e("api", &["--seed", "1"])),
     step("chaos", &[], |tier| {
         let minutes = tier.choose("0.5", "2");
-        interop("chaos", &["--minutes", minutes, "--seed", "1"])
+        e2e("chaos", &["--minutes", minutes, "--seed", "1"])
     }),
     nightly("holders", APACHE, |_| {
         ["rrr", "jjj"].iter().try_for_each(|kinds| {
-            interop(
+            e2e(
                 "chaos",
                 &[
                     "--holders",
@@ -230,11 +230,9 @@ pub(super) static STEPS: &[Step] = &[
             )
         })
     }),
-    nightly("disk faults", &[], |_| {
-        interop("disk-faults", &["--sample"])
-    }),
+    nightly("disk faults", &[], |_| e2e("disk-faults", &["--sample"])),
     nightly("chaos trace", TLC, |_| {
-        interop("chaos", &["--trace", "--minutes", "0.3", "--seed", "2"])
+        e2e("chaos", &["--trace", "--minutes", "0.3", "--seed", "2"])
     }),
     nightly("package", &[&PACKAGING], |tier| {
         release::life_cycle::run(&tier.program())
@@ -249,7 +247,7 @@ pub(super) static STEPS: &[Step] = &[
     ),
     // The rounds are short enough for each configuration to have one.
     step("differential", APACHE, |_| {
-        interop(
+        e2e(
             "diff",
             &["--ops", "11000", "--round", "1000", "--seed", "1"],
         )
@@ -257,31 +255,29 @@ pub(super) static STEPS: &[Step] = &[
     nightly("ensembles", APACHE, |_| {
         let servers = ["--ensemble", "3", "--ours", "3"];
         let length = ["--ops", "2000", "--round", "250", "--seed", "1"];
-        interop("diff", &[&length[..], &servers[..]].concat())
+        e2e("diff", &[&length[..], &servers[..]].concat())
     }),
-    nightly("versions", APACHE, |_| interop("versions", &[])),
-    nightly("console", &[&NODE, &CHROMIUM], |_| interop("console", &[])),
-    nightly("kafka", APACHE, |_| interop("kafka", &[])),
-    nightly("recipes", APACHE_AND_PYTHON, |_| interop("recipes", &[])),
-    step("directories", APACHE, |_| interop("exchange", &[])),
-    nightly("clickhouse", APACHE_AND_PYTHON, |_| {
-        interop("clickhouse", &[])
-    }),
-    nightly("libraries", APACHE, |_| interop("libraries", &[])),
-    step("wrong ensembles", &[], |_| interop("ensemble-errors", &[])),
-    nightly("monitoring", &[&PROMETHEUS], |_| interop("monitoring", &[])),
+    nightly("versions", APACHE, |_| e2e("versions", &[])),
+    nightly("console", &[&NODE, &CHROMIUM], |_| e2e("console", &[])),
+    nightly("kafka", APACHE, |_| e2e("kafka", &[])),
+    nightly("recipes", APACHE_AND_PYTHON, |_| e2e("recipes", &[])),
+    step("directories", APACHE, |_| e2e("exchange", &[])),
+    nightly("clickhouse", APACHE_AND_PYTHON, |_| e2e("clickhouse", &[])),
+    nightly("libraries", APACHE, |_| e2e("libraries", &[])),
+    step("wrong ensembles", &[], |_| e2e("ensemble-errors", &[])),
+    nightly("monitoring", &[&PROMETHEUS], |_| e2e("monitoring", &[])),
     nightly("kerberos", &[&JAVA, &MAVEN, &PYTHON, &KERBEROS], |_| {
-        interop("kerberos", &[])
+        e2e("kerberos", &[])
     }),
-    nightly("stores", &[&JAVA, &OPENSSL], |_| interop("stores", &[])),
-    nightly("pkits", &[&PYTHON, &OPENSSL], |_| interop("pkits", &[])),
-    step("quorums", &[], |_| interop("quorums", &[])),
-    step("reconfig", &[], |_| interop("reconfig", &[])),
-    step("peer TLS", &[], |_| interop("peer-tls", &[])),
-    nightly("chart", &[&HELM], |_| interop("chart", &[])),
-    nightly("logins", APACHE_AND_PYTHON, |_| interop("logins", &[])),
-    step("reads", &[], |_| interop("reads", &["--rounds", "20"])),
-    step("words", &[&PYTHON], |_| interop("ops", &[])),
+    nightly("stores", &[&JAVA, &OPENSSL], |_| e2e("stores", &[])),
+    nightly("pkits", &[&PYTHON, &OPENSSL], |_| e2e("pkits", &[])),
+    step("quorums", &[], |_| e2e("quorums", &[])),
+    step("reconfig", &[], |_| e2e("reconfig", &[])),
+    step("peer TLS", &[], |_| e2e("peer-tls", &[])),
+    nightly("chart", &[&HELM], |_| e2e("chart", &[])),
+    nightly("logins", APACHE_AND_PYTHON, |_| e2e("logins", &[])),
+    step("reads", &[], |_| e2e("reads", &["--rounds", "20"])),
+    step("words", &[&PYTHON], |_| e2e("ops", &[])),
     nightly("website", &[&MDBOOK], |_| book::build()),
     for_release("files debian", &[&DEBHELPER, &LINTIAN, &PACKAGING], |_| {
         candidate::add("debian")
@@ -300,14 +296,14 @@ pub(super) static STEPS: &[Step] = &[
     for_release("files book", &[&MDBOOK], |_| candidate::add("book")),
     for_release("files crates", &[], |_| candidate::add("crates")),
     // The thread that saves backups has the lowest priority, so other steps would starve it.
-    nightly("backup", &[&MINIO], |_| crate::interop(&["backup"])).group(Group::Exclusive),
+    nightly("backup", &[&MINIO], |_| crate::e2e(&["backup"])).group(Group::Exclusive),
     // On a busy machine, a server may release its clients because an election takes too long.
     nightly(
         "leader changes",
         &[&JAVA, &MAVEN, &PYTHON, &GO, &C_CLIENT],
         |_| {
             let changes = ["--transfers", "6", "--kills", "2", "--seed", "1"];
-            interop("leader-changes", &changes)
+            e2e("leader-changes", &changes)
         },
     )
     .group(Group::Exclusive),
@@ -324,11 +320,11 @@ pub(super) static STEPS: &[Step] = &[
     .group(Group::Exclusive),
     // Kafka and Solr keep both cores busy.
     nightly("commands", &[&JAVA, &MAVEN, &CLICKHOUSE], |_| {
-        interop("commands", &[])
+        e2e("commands", &[])
     })
     .group(Group::Exclusive),
-    nightly("hosts with systems", HOSTS, |_| interop("hosts", &[])).group(Group::Exclusive),
-    nightly("ageing", &[], |_| interop("ageing", &[])).group(Group::Exclusive),
+    nightly("hosts with systems", HOSTS, |_| e2e("hosts", &[])).group(Group::Exclusive),
+    nightly("ageing", &[], |_| e2e("ageing", &[])).group(Group::Exclusive),
     nightly("slow networks", HOSTS, |_| slow_networks()).group(Group::Exclusive),
     nightly("parity", &[&IPROUTE], parity).group(Group::Exclusive),
     nightly("search", &[&JAVA, &MAVEN, &CXX], |tier| {
@@ -385,7 +381,7 @@ pub(super) static STEPS: &[Step] = &[
     }),
     // It looks for memory that keeps growing, so it can't run in pieces.
     for_release("soak", &[], |_| {
-        interop("chaos", &["--soak", "--minutes", "120", "--seed", "1"])
+        e2e("chaos", &["--soak", "--minutes", "120", "--seed", "1"])
     })
     .group(Group::Parallel),
 ];
@@ -398,13 +394,13 @@ fn lints(tier: Tier) -> Result<()> {
     crate::run("cargo", &call, &[])
 }
 
-fn interop(kind: &str, arguments: &[&str]) -> Result<()> {
-    build::run_built("interop", &[&[kind], arguments].concat(), &[])
+fn e2e(kind: &str, arguments: &[&str]) -> Result<()> {
+    build::run_built("e2e", &[&[kind], arguments].concat(), &[])
 }
 
 /// Runs the tests that the authors of a client library wrote.
 fn suite(name: &str) -> Result<()> {
-    interop("suites", &[name, "--server", "roo"])
+    e2e("suites", &[name, "--server", "roo"])
 }
 
 /// Variables that a developer's shell may have. The nightly run sets them, to check that
@@ -446,25 +442,25 @@ fn optimised_program(tier: Tier) -> Result<PathBuf> {
 }
 
 fn system(name: &str) -> Result<()> {
-    interop("systems", &[name])
+    e2e("systems", &[name])
 }
 
 /// Runs tests on a network with delay, jitter and loss, which differ from day to day.
 fn slow_networks() -> Result<()> {
     let seed = (std::time::UNIX_EPOCH.elapsed()?.as_secs() / 86_400).to_string();
     let mixed = ["--kinds", "rrr", "--only", "replacement"];
-    interop(
+    e2e(
         "mixed",
         &[&mixed[..], &["--round-trip-ms", "1000"]].concat(),
     )?;
-    interop("mixed", &["--kinds", "jrrro", "--network", &seed])?;
-    interop("chaos", &["--network", "--minutes", "5", "--seed", &seed])?;
-    interop("hosts", &["--without", "Curator,Kafka", "--network", &seed])
+    e2e("mixed", &["--kinds", "jrrro", "--network", &seed])?;
+    e2e("chaos", &["--network", "--minutes", "5", "--seed", &seed])?;
+    e2e("hosts", &["--without", "Curator,Kafka", "--network", &seed])
 }
 
 /// A quarter of the two hours of faults.
 fn faults(seed: &str) -> Result<()> {
-    interop(
+    e2e(
         "chaos",
         &["--production", "--minutes", "30", "--seed", seed],
     )
@@ -482,7 +478,7 @@ fn parity(tier: Tier) -> Result<()> {
     let roo = optimised_program(tier)?;
     let mut call = vec!["outages", "--server", "roo", "--jobs", "3"];
     call.extend((tier == Tier::Release).then_some("--update"));
-    build::run_built("interop", &call, &[("ROO", release::text(&roo)?)])
+    build::run_built("e2e", &call, &[("ROO", release::text(&roo)?)])
 }
 
 /// A submission runs few seeds without optimisation, because an optimised build takes longer than that.
@@ -502,24 +498,24 @@ fn simulation(tier: Tier) -> Result<()> {
 }
 
 fn specification() -> Result<()> {
-    interop("spec", &[])?;
-    let traces = "target/interop/simulated-traces";
+    e2e("spec", &[])?;
+    let traces = "target/e2e/simulated-traces";
     simulator::run(&["--traces", traces, "--seed", "1", "--seeds", "10"])?;
-    interop("spec", &["--traces", traces])
+    e2e("spec", &["--traces", traces])
 }
 
 /// Lets servers of both kinds lead followers and observers of both kinds, and replaces Apache's
 /// servers by ours and back while clients write.
 fn mixed(tier: Tier) -> Result<()> {
-    interop("mixed", &["--kinds", "rrr", "--only", "replacement"])?;
-    interop("mixed", &["--kinds", "jjrrojo", "--only", "syncs"])?;
+    e2e("mixed", &["--kinds", "rrr", "--only", "replacement"])?;
+    e2e("mixed", &["--kinds", "jjrrojo", "--only", "syncs"])?;
     if tier == Tier::Submission {
         return Ok(());
     }
-    interop("mixed", &["--kinds", "jrr", "--only", "restores"])?;
-    interop("mixed", &["--kinds", "jrr", "--only", "tls"])?;
-    interop("mixed", &["--kinds", "jrr", "--only", "ports"])?;
-    interop(
+    e2e("mixed", &["--kinds", "jrr", "--only", "restores"])?;
+    e2e("mixed", &["--kinds", "jrr", "--only", "tls"])?;
+    e2e("mixed", &["--kinds", "jrr", "--only", "ports"])?;
+    e2e(
         "mixed",
         &[
             "--kinds",
@@ -554,7 +550,7 @@ fn clients(tier: Tier) -> Result<()> {
     let mut names: Vec<&str> = usable.map(|(name, _)| *name).collect();
     if tier == Tier::Submission {
         names.retain(|name| *name != "rust");
-        return interop(
+        return e2e(
             "clients",
             &["--server", "ensemble", "--only", &names.join(",")],
         );
@@ -564,13 +560,13 @@ fn clients(tier: Tier) -> Result<()> {
     } else {
         "ensemble"
     };
-    interop("clients", &["--server", server, "--only", &names.join(",")])?;
+    e2e("clients", &["--server", server, "--only", &names.join(",")])?;
     let speak_tls = |name: &&str| ["java", "curator", "kazoo", "go"].contains(name);
     let names: Vec<&str> = names.into_iter().filter(speak_tls).collect();
     if names.is_empty() {
         return Ok(());
     }
-    interop("clients", &["--server", "tls", "--only", &names.join(",")])
+    e2e("clients", &["--server", "tls", "--only", &names.join(",")])
 }
 
 /// Tests every page except those that need a missing program. The page on testing builds packages, so it
@@ -595,5 +591,5 @@ fn book_examples(tier: Tier) -> Result<()> {
     if !names.is_empty() {
         arguments.extend(["--without", &names]);
     }
-    interop("book", &arguments)
+    e2e("book", &arguments)
 }

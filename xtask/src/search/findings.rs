@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// Two failures are of the same kind if this many words of their descriptions only differ in numbers.
 const KIND_WORDS: usize = 12;
 
-/// The simulator and `interop diff` report each failure like this, and then go on:
+/// The simulator and `e2e diff` report each failure like this, and then go on:
 ///
 /// ```text
 /// seed 17: a description
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn a_tool_that_stops_at_its_first_failure_is_repeated_as_a_whole() {
         let mut findings = Findings::default();
-        let output = "a log\ninterop: chaos --seed 7: a write is lost\n";
+        let output = "a log\ne2e: chaos --seed 7: a write is lost\n";
         findings.add_from_output("chaos", output, "chaos --seed 7");
         assert!(
             findings

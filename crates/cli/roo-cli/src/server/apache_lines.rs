@@ -1,5 +1,5 @@
 //! The lines of Apache ZooKeeper's log for which tests and scripts wait. The table of all that
-//! they match is `tests/interop/containers/probes.toml`.
+//! they match is `tests/e2e/containers/probes.toml`.
 
 use roo_base::java_text::address_text;
 use roo_http::ServerWithHttp;

@@ -1,4 +1,4 @@
-//! `roo observe`, on an ensemble of RooKeeper servers. `interop mixed` tests it with Apache's.
+//! `roo observe`, on an ensemble of RooKeeper servers. `e2e mixed` tests it with Apache's.
 
 use std::path::Path;
 use std::process::Command;

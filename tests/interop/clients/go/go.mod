@@ -1,5 +1,0 @@
-module interop
-
-go 1.21
-
-require github.com/go-zookeeper/zk v1.0.4

@@ -1,7 +1,0 @@
-<project xmlns="http://maven.apache.org/POM/4.0.0">
-  <modelVersion>4.0.0</modelVersion>
-  <groupId>interop</groupId><artifactId>solr</artifactId><version>1</version>
-  <dependencies>
-    <dependency><groupId>org.apache.solr</groupId><artifactId>solr-solrj-zookeeper</artifactId><version>9.8.1</version></dependency>
-  </dependencies>
-</project>
