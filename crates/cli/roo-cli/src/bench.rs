@@ -2,10 +2,10 @@
 //! options.
 
 use roo_bench::{BenchArgs, StartError};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Exit, Failure, exit_with};
+use roo_command::terminal::{self, Stdout};
 use roo_os::process::raise_descriptor_limit;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::{Exit, Failure, exit_with};
-use roo_shell::terminal::{self, Stdout};
 
 /// Runs the workloads and prints their results. `global` has the connection options that precede
 /// the subcommand.

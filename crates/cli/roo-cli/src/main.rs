@@ -1,5 +1,5 @@
 //! The `roo` command. All commands have the option `--json`, and the exit codes of
-//! [`roo_shell::failure::Exit`].
+//! [`roo_command::failure::Exit`].
 //!
 //! Most commands are in `roo-shell` and `roo-ops`. The modules here, in reading order:
 //!
@@ -28,14 +28,15 @@ use std::sync::Arc;
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Failure, Result};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_ops::{
     administration, backup, cert, console, doctor, encryption, ensemble, files, migrate, ping,
     pre_stop, quota, restore,
 };
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::{Failure, Result};
-use roo_shell::output::Output;
-use roo_shell::{coordination, mirror, other_tools, shell, terminal};
+use roo_shell::{coordination, mirror, other_tools, shell};
 use serde_json::json;
 use signal_hook::consts::SIGXFSZ;
 

@@ -13,15 +13,15 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use clap::Args;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
 use roo_config::DEFAULT_PORT;
 use roo_ops::servers;
 use roo_proto::ensemble::{
     ClientAddress, Ensemble, Member, host_and_port, is_wildcard, parse_member,
 };
 use roo_proto::ids::ServerId;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
 use roo_status::probe::parse_list;
 use roo_store::disk::OsDisk;
 use roo_store::metadata::meta_file;

@@ -7,10 +7,10 @@ mod ensemble;
 mod stopped;
 
 use clap::Args;
+use roo_command::failure::{Exit, Failure, exit_if_problems};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_server::server::recover::is_running;
-use roo_shell::failure::{Exit, Failure, exit_if_problems};
-use roo_shell::output::Output;
-use roo_shell::terminal;
 use serde_json::{Value, json};
 
 use crate::server::user::become_server_user;

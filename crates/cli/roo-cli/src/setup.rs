@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, thread};
 
+use roo_command::failure::{Failure, Result};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_ops::setup::{self, HostArguments, InitArguments, JoinArguments};
 use roo_os::process::own_program;
-use roo_shell::failure::{Failure, Result};
-use roo_shell::output::Output;
-use roo_shell::terminal;
 use roo_store::disk::OsDisk;
 use roo_store::file_name::list_logs;
 use rustix::process::geteuid;

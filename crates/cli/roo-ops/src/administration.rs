@@ -9,9 +9,9 @@ use std::collections::HashMap;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
 use roo_status::responses::{Client, Clients, Killed, Session, Sessions};
 use roo_units::duration;
 use serde::Serialize;

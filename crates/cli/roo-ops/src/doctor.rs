@@ -8,9 +8,9 @@ mod details;
 use std::path::PathBuf;
 
 use clap::Args;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Failure, exit_if_problems, exit_with};
-use roo_shell::terminal;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Failure, exit_if_problems, exit_with};
+use roo_command::terminal;
 use roo_status::health::{EnsembleHealth, Finding, Severity, Verdict, group, server_names};
 
 /// Arguments of `roo doctor`.

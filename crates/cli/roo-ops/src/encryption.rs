@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use anyhow::{Context, Error, Result, ensure};
 use clap::{Args, Subcommand};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_config::encryption_keys::KeySource;
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
-use roo_shell::terminal;
 use roo_store::data_dir::{DataDir, VERSION_DIR, files_dir};
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::encryption::EncryptedDisk;

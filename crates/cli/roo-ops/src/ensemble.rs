@@ -20,11 +20,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
+use roo_command::connect::ConnectArguments;
+use roo_command::connect::local_ensemble::{self, DEFAULT_DIR, EnsembleDir, Server};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
 use roo_credentials::peer_secret::Secret;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::connect::local_ensemble::{self, DEFAULT_DIR, EnsembleDir, Server};
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -3,11 +3,11 @@
 
 use clap::Args;
 use roo_backup::moment::Moment;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
+use roo_command::terminal::{self, escape, utc};
 use roo_proto::ids::SessionId;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
-use roo_shell::terminal::{self, escape, utc};
 use roo_status::events::{Filter, Timeline};
 use roo_status::hexadecimal;
 use roo_units::{parse_duration, server_list};

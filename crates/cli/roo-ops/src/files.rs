@@ -18,11 +18,11 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
+use roo_command::failure::{Failure, exit_if_problems};
+use roo_command::output::Output;
+use roo_command::terminal::{Stdout, escape, escape_json};
 use roo_config::parse::Settings;
 use roo_credentials::host_dir::{CONFIG, HostDir};
-use roo_shell::failure::{Failure, exit_if_problems};
-use roo_shell::output::Output;
-use roo_shell::terminal::{Stdout, escape, escape_json};
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;
 use roo_store::error::StoreError;

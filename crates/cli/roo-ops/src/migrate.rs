@@ -22,10 +22,10 @@ mod trees;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
-use roo_shell::terminal;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_status::health::{EnsembleHealth, Finding, ServerReport, Severity};
 use roo_status::status::Product;
 use roo_units::{count, parse_duration};

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
 use roo_status::probe::{ProbeError, ProbeErrorKind, parse_srvr};
 use roo_status::status::{Role, ServerStatus};
 use roo_units::parse_duration;

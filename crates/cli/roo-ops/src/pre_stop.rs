@@ -11,9 +11,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use roo_command::connect::{self, ConnectArguments, SecurityArguments};
+use roo_command::failure::{Failure, Result};
 use roo_proto::ids::ServerId;
-use roo_shell::connect::{self, ConnectArguments, SecurityArguments};
-use roo_shell::failure::{Failure, Result};
 use rustix::system::uname;
 use serde_json::Value;
 

@@ -3,10 +3,10 @@
 
 use clap::{Args, Subcommand};
 use roo_client::{Client, ErrorKind, Quota, QuotaStatus};
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
-use roo_shell::terminal;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_status::responses::Tenants;
 use roo_units::parse_size;
 use serde_json::json;

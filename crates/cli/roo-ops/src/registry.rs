@@ -5,10 +5,10 @@
 use std::time::{Duration, Instant};
 
 use roo_client::{Client, ErrorKind};
+use roo_command::failure::{Failure, Result};
 use roo_credentials::change::{CHANGE_COMMAND, Change, Changed};
 use roo_credentials::registry::Registry;
 use roo_credentials::trust_store::{REPORT_COMMAND, Report};
-use roo_shell::failure::{Failure, Result};
 use serde::de::DeserializeOwned;
 
 use crate::administration::link::ServerLink;

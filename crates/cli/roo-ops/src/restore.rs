@@ -12,10 +12,10 @@ mod subtree;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use roo_shell::connect::ConnectArguments;
-use roo_shell::errors::check_path;
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
+use roo_command::connect::ConnectArguments;
+use roo_command::errors::check_path;
+use roo_command::failure::Failure;
+use roo_command::output::Output;
 
 use crate::backup::nodes::BackupTree;
 use crate::backup_source::{BackupSource, MomentArguments};

@@ -13,10 +13,10 @@ use hyper_util::rt::TokioIo;
 use roo_client::internals::exchange;
 use roo_client::internals::hosts::{self, Servers};
 use roo_client::{Client, ErrorKind, Options, four_letter_word};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
 use roo_status::health::ServerReport;
 use roo_status::probe::{
     ProbeError, ProbeErrorKind, ProbedStatus, client_addresses, parse_list, parse_server_id, probe,

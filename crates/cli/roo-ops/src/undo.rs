@@ -2,10 +2,10 @@
 //! the same code as for the console's Restore.
 
 use clap::Args;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure, exit_if_problems};
-use roo_shell::output::Output;
-use roo_shell::terminal::{self, escape, utc};
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure, exit_if_problems};
+use roo_command::output::Output;
+use roo_command::terminal::{self, escape, utc};
 use roo_status::responses::{DeletionSummary, Undo};
 use roo_units::count;
 

@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use roo_client::Client;
+use roo_command::connect::{self, ConnectArguments, Sessions};
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::terminal;
 
-use crate::connect::{self, ConnectArguments, Sessions};
-use crate::failure::{Exit, Failure, Result};
 use crate::signals::Signals;
-use crate::terminal;
 
 /// How long to wait for the server when closing the session, and at least when releasing a lock.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

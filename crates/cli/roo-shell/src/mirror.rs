@@ -23,10 +23,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use roo_client::Acl;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure, Result};
 use roo_units::parse_duration;
 
-use crate::connect::{self, ConnectArguments};
-use crate::failure::{Exit, Failure, Result};
 use report::Report;
 use step::{Memory, Outcome, SyncStep};
 

@@ -23,18 +23,16 @@ use std::time::Duration;
 
 use roo_client::{Client, SessionState};
 
-use crate::connect::ConnectArguments;
-use crate::failure::{Exit, Failure, Result};
 use crate::other_tools;
-use crate::output::Output;
 use events::Events;
 use progress::RunningCommand;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::output::Output;
 
 pub use entry::{Request, augment, recognise, run_extra};
 pub use extra::Extra;
-pub use extra::export::{Sink, commit_file, is_folder, temp_path};
-pub use format::{base64, kind_name, ttl_ms};
-pub use zk::quota::put as put_quota;
+pub use extra::export::{Sink, is_folder};
 
 /// Timeout for closing a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,11 +3,10 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
+use roo_command::failure::{Failure, Result};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{self, SignalKind};
-
-use crate::failure::{Failure, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "u8", try_from = "u8")]

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use roo_command::failure::Failure;
+use roo_command::terminal;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_server::server::recover::{Answers, Coordinator, Order, Refusal, Summary, Survey};
-use roo_shell::failure::Failure;
-use roo_shell::terminal;
 use roo_status::recovery::explain;
 use roo_units::server_list;
 use serde_json::{Value, json};

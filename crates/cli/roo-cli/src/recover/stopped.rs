@@ -2,10 +2,10 @@
 //! The server can either continue with the data that is left, or *rejoin*: its data is moved aside,
 //! so that it starts empty and copies the leader's.
 
+use roo_command::failure::Failure;
 use roo_config::ServerConfig;
 use roo_proto::ids::Zxid;
 use roo_server::server::recover::{self, DataLoss, PASS_CONFIG_ADVICE};
-use roo_shell::failure::Failure;
 use serde_json::json;
 
 use super::Dialogue;

@@ -17,8 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use roo_command::terminal;
 use roo_config::LogFormat;
-use roo_shell::terminal;
 use roo_status::events::{self, Kind};
 use roo_telemetry::event_log::{self, EventLog};
 use serde_json::{Map, Value, json};

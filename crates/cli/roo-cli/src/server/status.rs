@@ -4,12 +4,12 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use roo_command::connect::{self, SecurityArguments};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_config::ServerConfig;
 use roo_ops::servers::FourLetterClient;
-use roo_shell::connect::{self, SecurityArguments};
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
-use roo_shell::terminal;
 use roo_status::probe::parse_srvr;
 use roo_store::data_dir::is_in_use;
 use roo_store::disk::OsDisk;

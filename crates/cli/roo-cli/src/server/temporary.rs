@@ -4,9 +4,9 @@
 use std::sync::{OnceLock, Weak};
 use std::{io, process, thread};
 
+use roo_command::failure::Failure;
 use roo_ops::ensemble::temporary::{self, ServerOptions};
 use roo_server::admin::Admin;
-use roo_shell::failure::Failure;
 
 use super::ServerArguments;
 

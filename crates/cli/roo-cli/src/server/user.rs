@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use roo_shell::failure::Failure;
+use roo_command::failure::Failure;
 use roo_store::data_dir;
 use rustix::process::geteuid;
 

@@ -2,9 +2,9 @@
 //! of clients or a subtree for which limits are configured.
 
 use futures_util::future::join_all;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
+use roo_command::output::Output;
 use roo_status::responses::{Tenant, Tenants};
 use serde::Serialize;
 

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use futures_util::future::join_all;
 use roo_client::{AdminReply, Client, ErrorKind};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Exit, Failure};
+use roo_command::terminal;
 use roo_credentials::admin_token::{AdminToken, LOGIN_COMMAND};
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::terminal;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use crc32fast::Hasher;
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::terminal;
+use roo_command::failure::{Exit, Failure};
+use roo_command::terminal;
 use roo_status::responses::{SnapshotBegun, SnapshotInfo, SnapshotPart};
 
 use super::link::ServerLink;

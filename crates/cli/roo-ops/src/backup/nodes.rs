@@ -5,10 +5,10 @@ use std::borrow::Cow;
 
 use roo_client::subtree::{self, ChangedParts, Difference, EntryRef, Source, Subtree};
 use roo_client::{Client, NodeKind};
+use roo_command::errors::node_failure;
+use roo_command::failure::Failure;
+use roo_command::node_format::{kind_name, ttl_ms};
 use roo_proto::path::{QUOTA_LIMITS, ZOOKEEPER, is_under};
-use roo_shell::errors::node_failure;
-use roo_shell::failure::Failure;
-use roo_shell::shell::{kind_name, ttl_ms};
 use roo_state::state::State;
 use roo_state::tree::NodeId;
 use serde_json::{Value, json};

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
 use roo_credentials::host_dir::CA;
 use roo_credentials::random_text;
 use roo_proto::ensemble::host_and_port;
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
 use roo_status::probe::client_addresses;
 use roo_tls::describe;
 use roo_tls::pki::IssuedCertificate;

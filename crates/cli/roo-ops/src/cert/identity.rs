@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
+use roo_command::failure::Failure;
 use roo_credentials::host_dir::{OPERATOR_NAME, SERVER};
-use roo_shell::failure::Failure;
 use roo_tls::{Description, describe, hosts_overlap};
 
 use super::private_file::PrivateFile;

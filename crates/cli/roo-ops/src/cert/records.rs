@@ -6,14 +6,14 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_credentials::change::{Change, short_id};
 use roo_credentials::host_dir::{HOST_KEY, HostDir, SAVED_SETTINGS};
 use roo_credentials::registry::{Client, ClientRefusal, Host, Registry, millis};
 use roo_credentials::trust_store::{REPORT_COMMAND, Report};
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
-use roo_shell::terminal;
 use roo_units::count;
 use serde::Serialize;
 use serde_json::json;

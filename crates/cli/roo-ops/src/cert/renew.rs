@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
-use roo_shell::terminal;
+use roo_command::failure::Failure;
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_tls::pki::IssuedCertificate;
 use roo_tls::validity::Validity;
 use roo_tls::{Description, describe};

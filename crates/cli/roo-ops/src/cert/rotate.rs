@@ -8,14 +8,14 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::Failure;
+use roo_command::output::Output;
 use roo_credentials::change::Change;
 use roo_credentials::host_dir::{CA, HOST_KEY, HostDir};
 use roo_credentials::random_text;
 use roo_credentials::registry::{Client, Registry, millis};
 use roo_credentials::trust_store::Report;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::Failure;
-use roo_shell::output::Output;
 use roo_tls::pki::Authority;
 use roo_tls::validity::Validity;
 use roo_tls::{StoreSettings, TlsSettings, describe};
@@ -170,7 +170,7 @@ async fn begin(
     if let Some(change) = new_ca(registry.clone(), host, dir)? {
         registry::change(client, &change).await?;
     }
-    roo_shell::terminal::print_stderr("waiting for up to 30 s until all servers have the new CA");
+    roo_command::terminal::print_stderr("waiting for up to 30 s until all servers have the new CA");
     let distributed = registry::poll(async || {
         registry = registry::read(client).await?;
         Ok(servers_behind(&registry).is_empty().then_some(()))

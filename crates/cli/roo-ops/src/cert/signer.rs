@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
 use roo_credentials::change::Change;
 use roo_credentials::host_dir::{CA, CA_KEY, HOST_KEY, HostDir, REGISTRY};
 use roo_credentials::registry::{Client, Registry, millis};
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
 use roo_tls::pki::{Authority, Verified};
 use roo_tls::{Description, describe};
 

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use roo_shell::failure::Failure;
-use roo_shell::terminal::escape_multiline;
+use roo_command::failure::Failure;
+use roo_command::terminal::escape_multiline;
 use roo_status::health::EnsembleHealth;
 use serde::Serialize;
 use tar::{Builder, Header};

@@ -1,9 +1,9 @@
 //! Fetches each server's diagnosis and metrics for `roo doctor`, with admin commands.
 
 use futures_util::future::join_all;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
 use roo_config::keys;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
 use roo_status::health::{
     Details, EnsembleHealth, NoDetails, ProbeScope, ServerReport, check, warning,
 };

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use roo_client::ErrorKind;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_proto::ensemble::{Ensemble, parse_member};
 use roo_proto::ids::ServerId;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
-use roo_shell::terminal;
 use roo_status::health::EnsembleHealth;
 use roo_status::responses::MemberProgress;
 use serde_json::json;

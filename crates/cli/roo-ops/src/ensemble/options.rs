@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use roo_shell::failure::Failure;
+use roo_command::failure::Failure;
 
 /// The number of servers, unless the user chooses it.
 pub(super) const DEFAULT_SERVERS: u16 = 3;

@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use futures_util::future::join_all;
-use roo_shell::connect::ConnectArguments;
+use roo_command::connect::ConnectArguments;
 use roo_status::health::{EnsembleHealth, ServerReport};
 use roo_status::responses::{Client, Clients};
 use roo_units::count;

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::{Exit, Failure, exit_with};
-use roo_shell::output::Output;
-use roo_shell::terminal;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::{Exit, Failure, exit_with};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_status::health::EnsembleHealth;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::plain_port::PlainPort;
 use super::{survey, view};
-use roo_shell::connect::local_ensemble::{self, DEFAULT_DIR, EnsembleDir};
+use roo_command::connect::local_ensemble::{self, DEFAULT_DIR, EnsembleDir};
 
 /// How often `--watch` updates.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use roo_shell::terminal::{escape, print_json, print_raw};
+use roo_command::terminal::{escape, print_json, print_raw};
 use serde_json::json;
 
 #[derive(Debug)]

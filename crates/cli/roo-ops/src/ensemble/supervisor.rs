@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use rustix::process::Signal;
 
-use roo_shell::connect::local_ensemble;
+use roo_command::connect::local_ensemble;
 
 /// The processes of the servers, by server id.
 #[derive(Default)]

@@ -5,9 +5,9 @@
 use std::io;
 
 use futures_util::future::join_all;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
 use roo_proto::ensemble::Ensemble;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
 use roo_status::health::{EnsembleHealth, ProbeScope, ServerReport, check};
 use roo_status::probe::{ProbeErrorKind, with_reported_ports};
 use roo_status::status::Role;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::servers::{
     FourLetterClient, NamedServer, REPLY_TIMEOUT, from_options, members, read_ensemble_config,
 };
-use roo_shell::connect::local_ensemble::{self, EnsembleDir, Server};
+use roo_command::connect::local_ensemble::{self, EnsembleDir, Server};
 
 /// Queries every server that `roo ensemble up` has recorded in its state file.
 pub(super) async fn query_local_ensemble(

@@ -16,8 +16,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use roo_shell::connect;
-use roo_shell::failure::Failure;
+use roo_command::connect;
+use roo_command::failure::Failure;
 use rustix::process::{Pid, getppid};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};

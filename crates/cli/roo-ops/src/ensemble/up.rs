@@ -11,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use roo_shell::connect;
-use roo_shell::failure::exit_with;
-use roo_shell::output::Output;
-use roo_shell::terminal;
+use roo_command::connect;
+use roo_command::failure::exit_with;
+use roo_command::output::Output;
+use roo_command::terminal;
 use rustix::process::Signal;
 use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
@@ -24,7 +24,7 @@ use super::screen::Screen;
 use super::supervisor::{Supervisor, server_command, share_secret};
 use super::{START_STOP_TIMEOUT, survey, view};
 use crate::cert;
-use roo_shell::connect::local_ensemble::{self, Ensemble, EnsembleDir, Server};
+use roo_command::connect::local_ensemble::{self, Ensemble, EnsembleDir, Server};
 
 /// The first client port to try: ZooKeeper's default.
 const CLIENT_PORT: u16 = 2181;

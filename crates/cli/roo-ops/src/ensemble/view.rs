@@ -1,6 +1,6 @@
 //! Formats an ensemble's status as text, as JSON, and as a single line.
 
-use roo_shell::terminal;
+use roo_command::terminal;
 use roo_status::health::{EnsembleHealth, Lag, ServerReport, Verdict, epoch, verdict};
 use roo_status::probe::is_recovering;
 use roo_status::status::{Peer, Product, Role, ServerStatus};

@@ -10,13 +10,13 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use roo_backup::moment::Moment;
 use roo_backup::range::{self, Range};
+use roo_command::errors::check_path;
+use roo_command::terminal;
 use roo_history::changes::{Node, NodeChange, Operation};
 use roo_history::error::HistoryError;
 use roo_history::history::History;
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::path::is_under;
-use roo_shell::errors::check_path;
-use roo_shell::terminal;
 use serde_json::{Value, json};
 
 use super::{Report, json as as_json, text};

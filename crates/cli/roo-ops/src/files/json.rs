@@ -1,12 +1,12 @@
 //! Transactions and nodes as JSON. Zxids and session ids are hexadecimal strings, since JSON
 //! numbers have only 53 bits of precision; data is base64, since it may not be text.
 
+use roo_command::node_format::base64;
 use roo_proto::acl::Acl;
 use roo_proto::ids::SessionId;
 use roo_proto::op_code;
 use roo_proto::stat::StatPersisted;
 use roo_proto::txn::{CreateTxn, Txn, TxnDigest, TxnHeader};
-use roo_shell::shell::base64;
 use serde_json::{Value, json};
 
 pub(crate) fn data(data: Option<&[u8]>) -> Value {

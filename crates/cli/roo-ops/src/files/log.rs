@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use roo_command::terminal;
 use roo_history::history::{END, History, Step};
 use roo_history::replay::{Digests, Replay, decode};
 use roo_history::snapshot::{LoadSettings, read_snapshot};
 use roo_proto::ids::Zxid;
 use roo_proto::txn::{Txn, TxnDigest, TxnHeader};
-use roo_shell::terminal;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::error::StoreError;
 use roo_store::file_name::{LogFile, list_logs, list_snapshots};

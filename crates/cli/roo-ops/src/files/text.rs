@@ -2,11 +2,11 @@
 //! base64.
 
 use roo_client::acls;
+use roo_command::node_format::base64;
+use roo_command::terminal;
 use roo_proto::op_code;
 use roo_proto::stat::StatPersisted;
 use roo_proto::txn::{CreateTxn, Txn};
-use roo_shell::shell::base64;
-use roo_shell::terminal;
 
 /// Maximum length of data in a line, in characters.
 const PREVIEW_CHARS_MAX: usize = 60;

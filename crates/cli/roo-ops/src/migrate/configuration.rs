@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::Failure;
 use roo_config::metrics::MetricsProvider;
 use roo_config::parse::Settings;
 use roo_config::{DEFAULT_PORT, ServerConfig};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::Failure;
 use roo_status::health::{Finding, error, note, warning};
 
 use super::jvm_flags;

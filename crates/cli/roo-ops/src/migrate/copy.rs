@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use roo_client::internals::hosts;
-use roo_shell::connect::ConnectArguments;
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
-use roo_shell::terminal;
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
+use roo_command::terminal;
 use serde_json::json;
 
 use changes::ChangeFeed;

@@ -5,8 +5,8 @@
 use std::path::{Path, absolute};
 
 use clap::ValueEnum;
+use roo_command::failure::{Exit, Failure};
 use roo_config::ServerConfig;
-use roo_shell::failure::{Exit, Failure};
 use roo_status::health::{EnsembleHealth, ServerReport};
 use roo_status::status::{Product, Role};
 use serde_json::{Value, json};

@@ -9,10 +9,10 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use roo_client::Client;
 use roo_client::subtree::{self, Entry};
-use roo_shell::connect::ConnectArguments;
-use roo_shell::errors::{list_readable, node_failure};
-use roo_shell::failure::Failure;
-use roo_shell::terminal;
+use roo_command::connect::ConnectArguments;
+use roo_command::errors::{list_readable, node_failure};
+use roo_command::failure::Failure;
+use roo_command::terminal;
 use roo_status::health::{Finding, ServerReport, error, warning};
 
 use super::server_stats::ServerStats;

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
+use roo_command::output::Output;
+use roo_command::staging::{commit_file, temp_path};
+use roo_command::terminal;
 use roo_history::replay::Replay;
 use roo_history::snapshot::{LoadSettings, read_snapshot, write_snapshot};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::path::CONFIG;
-use roo_shell::output::Output;
-use roo_shell::shell::{commit_file, temp_path};
-use roo_shell::terminal;
 use roo_state::state::State;
 use roo_store::data_dir::VERSION_DIR;
 use roo_store::disk::Disk;

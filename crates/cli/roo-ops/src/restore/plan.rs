@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use roo_backup::object::Digest;
 use roo_client::subtree::{Change, ChangedParts, Difference, EntryRef, Source, diff};
 use roo_client::{Bytes, Stat};
+use roo_command::terminal;
 use roo_proto::path::{QUOTA, QUOTA_LIMITS, ZOOKEEPER, is_under, split};
-use roo_shell::terminal;
 
 use crate::backup::nodes::{change_text, kind_text, node_text};
 use crate::files::text::{self, data_preview};

@@ -6,13 +6,13 @@ use clap::Args;
 use roo_client::internals::RestoreSupport;
 use roo_client::subtree::{self, Atomicity, Change, Source};
 use roo_client::{Client, Error, ErrorKind};
+use roo_command::connect::ConnectArguments;
+use roo_command::errors::{exit_after, node_failure, operation_failure};
+use roo_command::failure::{Exit, Failure};
+use roo_command::output::Output;
+use roo_command::quotas;
+use roo_command::terminal;
 use roo_proto::path::{QUOTA, ZOOKEEPER, is_under};
-use roo_shell::connect::ConnectArguments;
-use roo_shell::errors::{exit_after, node_failure, operation_failure};
-use roo_shell::failure::{Exit, Failure};
-use roo_shell::output::Output;
-use roo_shell::shell::put_quota;
-use roo_shell::terminal;
 use serde_json::{Value, json};
 
 use super::plan::{Plan, Rules, compare, parents};
@@ -239,7 +239,7 @@ async fn execute(client: &Client, plan: &Plan, applied: &mut usize) -> Result<()
     let written = subtree::write(client, &plan.changes, Atomicity::split(OPS_MAX), count).await;
     written.map_err(|partial| (partial.path, partial.error))?;
     for (path, limits) in &plan.quotas {
-        let put = put_quota(client, path, limits).await;
+        let put = quotas::put(client, path, limits).await;
         put.map_err(|error| (path.clone(), error))?;
         *applied += 1;
     }

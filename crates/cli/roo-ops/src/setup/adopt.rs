@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use roo_client::Reconfig;
+use roo_command::connect::{self, ConnectArguments};
+use roo_command::failure::Failure;
+use roo_command::terminal;
 use roo_config::dynamic::without_keys;
 use roo_credentials::host_dir::{CONFIG, HostDir};
 use roo_proto::ensemble::{Ensemble, is_wildcard};
-use roo_shell::connect::{self, ConnectArguments};
-use roo_shell::failure::Failure;
-use roo_shell::terminal;
 use roo_status::status::Product;
 use roo_store::metadata::ensemble_file::FALLBACK_FILE;
 use tempfile::NamedTempFile;

@@ -10,6 +10,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use roo_command::failure::Failure;
+use roo_command::terminal;
 use roo_config::exposure::is_loopback;
 use roo_config::parse::Settings;
 use roo_config::pki::PkiSettings;
@@ -20,8 +22,6 @@ use roo_credentials::host_dir::{
 use roo_credentials::join::Grant;
 use roo_history::replay::Replay;
 use roo_proto::ensemble::{host_and_port, is_wildcard};
-use roo_shell::failure::Failure;
-use roo_shell::terminal;
 use roo_store::data_dir::VERSION_DIR;
 use roo_tls::pki::{HostKey, is_host};
 use rustix::system::uname;

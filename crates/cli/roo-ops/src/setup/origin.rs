@@ -9,14 +9,14 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use roo_backup::moment::Moment;
+use roo_command::failure::Failure;
+use roo_command::terminal;
 use roo_config::parse::Settings;
 use roo_credentials::host_dir::{CONFIG, HostDir, REGISTRY, SAVED_SETTINGS};
 use roo_credentials::join::{Grant, SharedSettings};
 use roo_credentials::random_text;
 use roo_credentials::registry::{Registry, nodes};
 use roo_history::replay::Replay;
-use roo_shell::failure::Failure;
-use roo_shell::terminal;
 use roo_tls::pki::{Authority, HostKey};
 
 use crate::backup_source::{BackupSource, MomentArguments, SourceArguments};

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use hyper::http::request::Request;
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::terminal;
 use roo_credentials::join::{Grant, JoinRequest, Token};
-use roo_shell::failure::{Exit, Failure, Result};
-use roo_shell::terminal;
 use roo_status::probe::ProbeErrorKind;
 use roo_tls::{ClientTls, Pinning, TlsSettings};
 use serde_json::json;

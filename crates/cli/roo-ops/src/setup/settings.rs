@@ -8,11 +8,11 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use roo_command::failure::Failure;
+use roo_command::terminal;
 use roo_config::exposure::is_loopback;
 use roo_credentials::host_dir::{CA, DATA, SECRET, SERVER};
 use roo_credentials::join::{Grant, SharedSettings};
-use roo_shell::failure::Failure;
-use roo_shell::terminal;
 
 use super::HostArguments;
 

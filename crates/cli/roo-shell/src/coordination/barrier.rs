@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use roo_client::Client;
 use roo_client::recipes::{DoubleBarrier, Lost};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Result, exit_with};
 use roo_units::parse_duration;
 
 use super::job::{Job, ProgramArguments, Stop};
-use crate::connect::ConnectArguments;
-use crate::failure::{Result, exit_with};
 use crate::signals::Signals;
 
 #[derive(Args, Debug)]

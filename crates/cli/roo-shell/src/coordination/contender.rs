@@ -9,16 +9,16 @@ use clap::Args;
 use roo_client::internals::inspect::{Claim, Entry, LockState, Recipe, directories};
 use roo_client::recipes::LockGuard;
 use roo_client::{Client, ErrorKind};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_proto::path::join;
 use roo_units::parse_duration;
 use serde_json::json;
 
 use super::job::ProgramArguments;
-use crate::connect::ConnectArguments;
-use crate::failure::{Exit, Failure, Result};
-use crate::output::Output;
 use crate::signals::Signals;
-use crate::terminal;
 
 /// How long a contender at a terminal waits before it says whom it waits for.
 const ANNOUNCE_AFTER: Duration = Duration::from_millis(200);

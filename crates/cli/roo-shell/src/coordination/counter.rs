@@ -3,11 +3,11 @@
 use clap::{Args, ValueEnum};
 use roo_client::recipes::{Counter, Encoding};
 use roo_client::{Client, ErrorKind};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Failure, Result};
+use roo_command::output::Output;
 use serde_json::json;
 
-use crate::connect::ConnectArguments;
-use crate::failure::{Failure, Result};
-use crate::output::Output;
 use crate::signals::Signals;
 
 #[derive(Args, Debug)]

@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use roo_client::recipes::{Latch, LockGuard};
 use roo_client::{Client, ErrorKind, Version};
+use roo_command::connect::{ConnectArguments, Sessions};
+use roo_command::failure::{Exit, Failure, Result, exit_with};
+use roo_command::output::Output;
+use roo_command::terminal;
 use roo_units::parse_duration;
 
 use super::contender::{self, ContenderArguments};
 use super::job::{Job, Stop};
-use crate::connect::{ConnectArguments, Sessions};
-use crate::failure::{Exit, Failure, Result, exit_with};
-use crate::output::Output;
 use crate::signals::Signals;
-use crate::terminal;
 
 /// The data that Curator's `Revoker` writes to a leader's node to ask it to resign.
 const REVOKE: &[u8] = b"__REVOKE__";

@@ -7,14 +7,14 @@ use std::time::Duration;
 use clap::Args;
 use roo_client::recipes::{Group, Membership};
 use roo_client::{Client, SessionState};
+use roo_command::connect::{ConnectArguments, Sessions};
+use roo_command::failure::{Failure, Result, exit_with};
+use roo_command::output::Output;
+use roo_command::terminal;
 use serde_json::json;
 
 use super::job::{self, Job, ProgramArguments};
-use crate::connect::{ConnectArguments, Sessions};
-use crate::failure::{Failure, Result, exit_with};
-use crate::output::Output;
 use crate::signals::Signals;
-use crate::terminal;
 
 /// How long to wait before registering again, if the servers have refused it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);

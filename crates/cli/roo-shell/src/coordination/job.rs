@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use roo_client::recipes::Lost;
 use roo_client::{Client, SessionLease};
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::terminal;
 use roo_os::process::Descendant;
 use roo_units::parse_duration;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpid};
 
 use super::processes::{pid, send_outside};
 use super::watchdog::{self, Channel, Order, POLL_INTERVAL, Report, Start};
-use crate::failure::{Exit, Failure, Result};
 use crate::signals::{self, SignalName, Signals};
-use crate::terminal;
 
 /// The grace period if the user gives none, and the session's timeout is long enough.
 const DEFAULT_GRACE: Duration = Duration::from_secs(5);

@@ -4,12 +4,12 @@ use roo_client::Client;
 use roo_client::internals::block_kazoo;
 use roo_client::recipes::Layout;
 use roo_client::recipes::{ContenderOptions, Lock, LockGuard};
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Failure, Result, exit_with};
+use roo_command::output::Output;
 
 use super::contender::{self, ContenderArguments};
 use super::job::{Job, Stop};
-use crate::connect::ConnectArguments;
-use crate::failure::{Failure, Result, exit_with};
-use crate::output::Output;
 use crate::signals::Signals;
 
 pub(super) async fn run(

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use roo_client::{Client, Error, ErrorKind, OneshotWatch, SessionState, WatchEnd};
+use roo_command::connect::{ConnectArguments, Sessions};
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::terminal;
 use roo_units::parse_duration;
 use serde_json::json;
 
-use crate::connect::{ConnectArguments, Sessions};
-use crate::failure::{Exit, Failure, Result};
 use crate::signals::Signals;
-use crate::terminal;
 
 /// How long the condition is checked at least, if connecting has used up a longer timeout.
 const CHECK_TIME_MIN: Duration = Duration::from_secs(1);

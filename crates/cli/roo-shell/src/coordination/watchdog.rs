@@ -16,6 +16,8 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
+use roo_command::connect;
+use roo_command::failure::{Failure, Result};
 use roo_os::timer::now;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -30,8 +32,6 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::processes::{ProcessGroup, Processes, WATCHDOG};
-use crate::connect;
-use crate::failure::{Failure, Result};
 use crate::signals::{SignalName, Signals};
 
 /// How often to look at processes whose end causes no SIGCHLD, and to repeat KILL for those that

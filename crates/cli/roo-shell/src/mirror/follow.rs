@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use notify::event::{AccessKind, AccessMode};
 use notify::{Config, Event, EventKind, RecommendedWatcher, RecursiveMode, Watcher, WatcherKind};
+use roo_command::connect::Sessions;
+use roo_command::failure::{Exit, Result};
+use roo_command::terminal;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -17,9 +20,6 @@ use super::state::PREFIX;
 use super::step::{Memory, Outcome, RETRY_INTERVAL, SyncStep};
 use super::writers::Notifications;
 use super::{Task, local};
-use crate::connect::Sessions;
-use crate::failure::{Exit, Result};
-use crate::terminal;
 
 /// The limits of the interval between comparisons without a hint. Within them, it's so long that
 /// comparing takes a fiftieth of the time.

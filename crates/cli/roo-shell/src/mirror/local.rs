@@ -7,13 +7,13 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use roo_command::failure::{Failure, Result};
+use roo_command::terminal::escape;
 use rustix::fs::{Mode, RawMode, Stat};
 
 use super::dir::{Dir, escape_error, kind};
 use super::plan::{Action, Files, Plan, is_ignored, join, parents};
 use super::state::PREFIX;
-use crate::failure::{Failure, Result};
-use crate::terminal::escape;
 
 /// Maximum depth of directories, because symbolic links may form a cycle.
 const DEPTH_MAX: usize = 64;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roo_client::subtree::{self, Atomicity, Change, Follower, Nodes, PartialWrite};
 use roo_client::{Acl, Client, Error, ErrorKind, NodeKind};
+use roo_command::failure::{Exit, Failure, Result};
 
 use super::plan::{Action, Files, Plan, is_ignored, parents};
-use crate::failure::{Exit, Failure, Result};
 
 /// A consistent state of the subtree. Nodes without children are files, those with children are
 /// directories.

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use roo_command::failure::Result;
+use roo_command::terminal;
 use roo_units::count;
 use serde_json::json;
 
 use super::CommonArguments;
 use super::plan::{Difference, Files, Plan};
-use crate::failure::Result;
-use crate::terminal;
 
 #[derive(Debug)]
 pub(super) struct Report {

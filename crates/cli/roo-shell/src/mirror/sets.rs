@@ -9,13 +9,13 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use roo_command::failure::{Failure, Result};
 use rustix::process::geteuid;
 
 use super::dir::Dir;
 use super::local::{self, io_failure};
 use super::plan::Files;
 use super::state::PREFIX;
-use crate::failure::{Failure, Result};
 
 /// The link to the current set.
 const DATA_LINK: &str = "..data";

@@ -7,14 +7,14 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use roo_command::failure::{Failure, Result};
+use roo_command::terminal::escape;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
 use super::dir::{Dir, options};
 use super::local;
 use super::plan::Base;
-use crate::failure::{Failure, Result};
-use crate::terminal::escape;
 
 /// The prefix of the mirror's own files: the state, the lock, and temporary files.
 pub(super) const PREFIX: &str = ".roo-mirror";

@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use roo_client::{Acl, Client, Error, Permissions};
+use roo_command::failure::{Failure, Result};
+use roo_command::terminal;
 
 use super::local::{self, DirContents, FileWriter, Scan};
 use super::plan::{
@@ -17,8 +19,6 @@ use super::report::{Context, Report, advice};
 use super::state::{Lock, State};
 use super::writers::Writers;
 use super::{Direction, Task, sets};
-use crate::failure::{Failure, Result};
-use crate::terminal;
 
 /// How soon a postponed step is repeated.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(250);

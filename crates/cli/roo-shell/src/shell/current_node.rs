@@ -2,11 +2,11 @@
 //! script only has a current node after its first `cd`.
 
 use clap::{Arg, Command};
+use roo_command::errors::{check_path, node_failure};
+use roo_command::failure::{Failure, Result};
 
 use super::options::ParsedArguments;
 use super::{Parsing, Shell};
-use crate::errors::{check_path, node_failure};
-use crate::failure::{Failure, Result};
 
 pub(super) fn cd_command() -> Command {
     Command::new("cd")

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Command};
+use roo_command::connect::{ConnectArguments, SecurityArguments, block_on};
+use roo_command::failure::{Exit, Failure, Result, exit_with};
+use roo_command::output::Output;
 use roo_units::parse_duration;
 
 use super::current_node::cd_command;
@@ -12,9 +15,6 @@ use super::extra::{self, Extra};
 use super::options::{self, ParsedArguments};
 use super::table::Spec;
 use super::{Flow, Parsing, Shell, interactive, table};
-use crate::connect::{ConnectArguments, SecurityArguments, block_on};
-use crate::failure::{Exit, Failure, Result, exit_with};
-use crate::output::Output;
 
 /// zkCli's default for `-timeout`, which also limits `-waitforconnection`.
 const ZKCLI_TIMEOUT: Duration = Duration::from_secs(30);
@@ -403,7 +403,7 @@ fn parse_connect_option<'w>(
         "--server" => connect.server = Some(value),
         "--connect-timeout" => connect.connect_timeout = Some(time(&value)?),
         "--auth" => {
-            let auth = crate::connect::parse_auth(&value).map_err(Failure::usage)?;
+            let auth = roo_command::connect::parse_auth(&value).map_err(Failure::usage)?;
             connect.auth.push(auth);
         }
         _ if connect.security.set(name, &value) => {}

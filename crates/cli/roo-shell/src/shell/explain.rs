@@ -2,14 +2,13 @@
 //! the node or by repeating the server's checks.
 
 use roo_client::{Client, Error, ErrorKind, Reconfig, Version};
+use roo_command::errors::operation_failure;
+use roo_command::failure::Failure;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ensemble::reconfig::{ReconfigContext, plan};
 use roo_proto::ids::Zxid;
 use roo_proto::path::CONFIG;
 use roo_proto::request;
-
-use crate::errors::operation_failure;
-use crate::failure::Failure;
 
 /// The error for a change that was refused because of the node's version.
 pub(super) async fn version(

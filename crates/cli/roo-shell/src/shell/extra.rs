@@ -15,9 +15,9 @@ mod tree;
 mod watch;
 
 use clap::{Arg, ArgAction, Command, FromArgMatches, Subcommand};
+use roo_command::failure::{Failure, Result};
 
 use super::Shell;
-use crate::failure::{Failure, Result};
 
 /// Our commands.
 #[derive(Debug, Subcommand)]

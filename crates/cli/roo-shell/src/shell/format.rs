@@ -5,17 +5,15 @@ use base64::prelude::BASE64_STANDARD;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use roo_client::{Acl, NodeKind, Stat, acls};
+use roo_command::failure::Result;
+use roo_command::node_format::{base64, kind_name};
+use roo_command::output::Output;
+use roo_command::terminal;
 use serde_json::{Map, Value, json};
 
-use crate::failure::Result;
-use crate::output::Output;
-use crate::terminal;
-
-impl Output {
-    /// Writes a stat in zkCli's format with eleven lines.
-    pub(super) fn stat(&mut self, stat: &Stat) -> Result<()> {
-        self.text(&stat_lines(stat, &TimeZone::system()))
-    }
+/// Writes a stat in zkCli's format with eleven lines.
+pub(super) fn write_stat(out: &mut Output, stat: &Stat) -> Result<()> {
+    out.text(&stat_lines(stat, &TimeZone::system()))
 }
 
 /// A stat in zkCli's format, with times in this time zone.
@@ -72,24 +70,6 @@ pub(crate) const fn kind(owner: i64) -> &'static str {
     kind_name(NodeKind::of_owner(owner))
 }
 
-/// `persistent`, `ephemeral`, `container` or `ttl`.
-pub const fn kind_name(kind: NodeKind) -> &'static str {
-    match kind {
-        NodeKind::Persistent | NodeKind::PersistentSequential => "persistent",
-        NodeKind::Ephemeral | NodeKind::EphemeralSequential => "ephemeral",
-        NodeKind::Container => "container",
-        NodeKind::PersistentTtl(_) | NodeKind::PersistentSequentialTtl(_) => "ttl",
-    }
-}
-
-/// The time to live of a node of this kind, if it has one.
-pub fn ttl_ms(kind: NodeKind) -> Option<i64> {
-    match kind {
-        NodeKind::PersistentTtl(ttl) => ttl.as_millis().try_into().ok(),
-        _ => None,
-    }
-}
-
 /// A stat as JSON. Zxids and session ids are hexadecimal strings, since JSON numbers have 53 bits
 /// of precision.
 pub(super) fn stat_json(stat: &Stat) -> Value {
@@ -128,11 +108,6 @@ pub(super) fn acl_texts(acl: &[Acl]) -> Vec<String> {
     acl.chunks(1).map(acls::format).collect()
 }
 
-/// Encodes bytes in base64.
-pub fn base64(data: &[u8]) -> String {
-    BASE64_STANDARD.encode(data)
-}
-
 /// Decodes base64.
 pub(super) fn from_base64(text: &str) -> Result<Vec<u8>, String> {
     BASE64_STANDARD
@@ -167,6 +142,8 @@ pub(super) fn hex_dump(data: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use roo_command::node_format::ttl_ms;
+
     use super::*;
 
     #[test]

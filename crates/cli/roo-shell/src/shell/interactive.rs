@@ -10,6 +10,10 @@ use std::path::PathBuf;
 use std::sync::mpsc as blocking;
 use std::thread;
 
+use roo_command::connect::ConnectArguments;
+use roo_command::failure::{Failure, Result, exit_with};
+use roo_command::output::Output;
+use roo_command::terminal::escape_multiline;
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
 use rustyline::{CompletionType, Config, Editor, ExternalPrinter};
@@ -17,10 +21,6 @@ use tokio::sync::mpsc;
 
 use super::entry::zkcli_code;
 use super::{Flow, Parsing, Shell};
-use crate::connect::ConnectArguments;
-use crate::failure::{Failure, Result, exit_with};
-use crate::output::Output;
-use crate::terminal::escape_multiline;
 use completion::LineHelper;
 
 /// Maximum number of lines in the history.

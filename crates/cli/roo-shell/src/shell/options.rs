@@ -2,9 +2,10 @@
 //! anywhere, short ones can be combined, `-v=3` is the same as `-v 3`, and `-members` is a single
 //! option, not a group of letters. Unlike zkCli, this also accepts `--long` names.
 
+use roo_command::failure::{Failure, Result};
+
 use super::suggest::nearest;
 use super::table::{OptionSpec, Spec};
-use crate::failure::{Failure, Result};
 
 /// The parsed arguments of a command.
 #[derive(Debug)]

@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-
-use crate::output::Output;
+use roo_command::output::Output;
 
 /// The progress of the running command, for the message if it's interrupted.
 #[derive(Clone, Debug, Default)]

@@ -10,14 +10,14 @@ mod watches;
 mod write;
 
 use roo_client::{Stat, Version};
+use roo_command::errors::check_path;
+use roo_command::failure::{Failure, Result};
+use roo_command::output::Output;
 use serde_json::Value;
 
 use super::Shell;
 use super::format;
 use super::options::ParsedArguments;
-use crate::errors::check_path;
-use crate::failure::{Failure, Result};
-use crate::output::Output;
 
 /// Runs a command that needs a session.
 pub(super) async fn run(shell: &mut Shell, args: ParsedArguments) -> Result<()> {
@@ -93,7 +93,7 @@ fn print_with_stat(
     }
     text(out)?;
     if args.has("s") {
-        out.stat(stat)?;
+        format::write_stat(out, stat)?;
     }
     Ok(())
 }

@@ -6,13 +6,13 @@ use std::io::IsTerminal;
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use roo_command::terminal;
 use roo_proto::connect::{ConnectRequest, ConnectResponse};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::frame::{self, LENGTH_SIZE};
 use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::reply::decode::ReplyHeader;
 use roo_proto::{jute, op_code};
-use roo_shell::terminal;
 use roo_status::hexadecimal;
 use rustix::fs::{FileType, fstat};
 use rustix::process::Signal;

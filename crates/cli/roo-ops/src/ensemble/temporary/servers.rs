@@ -9,8 +9,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use roo_command::failure::{Exit, Failure};
 use roo_proto::ids::Zxid;
-use roo_shell::failure::{Exit, Failure};
 use roo_status::probe::ProbedStatus;
 use roo_status::status::Role;
 use rustix::process::Signal;

@@ -8,9 +8,9 @@ use futures_util::TryStreamExt;
 use roo_client::internals::{Loss, MAX_ACL_WRITES, RestoreSupport, next_sequence};
 use roo_client::subtree::{self, Entry, Listing};
 use roo_client::{Client, acls};
+use roo_command::errors::node_failure;
+use roo_command::failure::Failure;
 use roo_proto::path::{ZOOKEEPER, is_under};
-use roo_shell::errors::node_failure;
-use roo_shell::failure::Failure;
 
 /// ClickHouse Keeper's system subtree, which clients can't write.
 const KEEPER: &str = "/keeper";

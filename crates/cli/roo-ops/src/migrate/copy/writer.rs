@@ -9,10 +9,10 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use roo_client::internals::{Loss, Losses, RestoreSupport, depth, set_next_sequence};
 use roo_client::subtree::{self, Atomicity, Change, Entry, read_entry};
 use roo_client::{Client, Error, ErrorKind, NodeKind, Version};
+use roo_command::errors::{node_failure, operation_failure};
+use roo_command::failure::Failure;
+use roo_command::{quotas, terminal};
 use roo_proto::path;
-use roo_shell::errors::{node_failure, operation_failure};
-use roo_shell::failure::Failure;
-use roo_shell::{quotas, terminal};
 use roo_units::count;
 
 use super::tree::{self, CopyPlan, Fingerprint};

@@ -10,12 +10,13 @@ use std::time::Duration;
 use roo_client::internals::{format_quota, next_sequence, set_next_sequence};
 use roo_client::subtree::{Entry, EntryRef};
 use roo_client::{Acl, NodeKind, Quota, Stat, acls};
+use roo_command::failure::{Failure, Result};
+use roo_command::node_format;
+use roo_command::terminal::escape;
+use roo_proto::acl::PERM_ALL;
 use serde::{Deserialize, Serialize};
 
-use crate::failure::{Failure, Result};
-use crate::shell::format::{self, from_base64};
-use crate::terminal::escape;
-use roo_proto::acl::PERM_ALL;
+use crate::shell::format::from_base64;
 
 /// The version of the format; its presence also identifies our files.
 pub(super) const FORMAT: u32 = 1;
@@ -75,13 +76,13 @@ impl ArchivedNode {
         if let Some(data) = node.data {
             match std::str::from_utf8(data) {
                 Ok(data) => text = Some(data.to_owned()),
-                Err(_) => base64 = Some(format::base64(data)),
+                Err(_) => base64 = Some(node_format::base64(data)),
             }
         }
         Self {
             path,
-            kind: format::kind_name(kind).to_owned(),
-            ttl_ms: format::ttl_ms(kind),
+            kind: node_format::kind_name(kind).to_owned(),
+            ttl_ms: node_format::ttl_ms(kind),
             text,
             base64,
             acl: node.acl.iter().map(acl_text).collect(),

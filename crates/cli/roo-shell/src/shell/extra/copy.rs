@@ -5,14 +5,14 @@ use futures_util::TryStreamExt;
 use roo_client::internals::RestoreSupport;
 use roo_client::subtree::{self, Atomicity, Change, Listing, PartialWrite, Subtree};
 use roo_client::{ErrorKind, acls};
+use roo_command::errors::{check_path, node_failure, operation_failure};
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::quotas;
+use roo_command::terminal::{and_more, print_warnings};
 use roo_proto::path::{ZOOKEEPER, is_under};
 use serde_json::json;
 
-use crate::errors::{check_path, node_failure, operation_failure};
-use crate::failure::{Exit, Failure, Result};
-use crate::quotas;
 use crate::shell::Shell;
-use crate::terminal::{and_more, print_warnings};
 
 /// Arguments of `roo cp`.
 #[derive(Args, Debug)]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use roo_client::internals::depth;
+use roo_command::errors::{list_readable, node_failure};
+use roo_command::failure::Result;
 use serde_json::json;
 
-use crate::errors::{list_readable, node_failure};
-use crate::failure::Result;
 use crate::shell::Shell;
 
 /// Arguments of `roo du`.

@@ -5,10 +5,10 @@ use std::{env, fs};
 
 use clap::Args;
 use roo_client::Revision;
+use roo_command::errors::{check_path, node_failure};
+use roo_command::failure::{Failure, Result};
 use serde_json::json;
 
-use crate::errors::{check_path, node_failure};
-use crate::failure::{Failure, Result};
 use crate::shell::Shell;
 
 /// Arguments of `edit`.

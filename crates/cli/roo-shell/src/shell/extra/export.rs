@@ -1,7 +1,6 @@
 //! `export`: saves a subtree to a file or a directory.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -12,15 +11,14 @@ use jiff::Timestamp;
 use roo_client::internals::{Loss, Losses, RestoreSupport};
 use roo_client::subtree::{self, EntryRef, Listing};
 use roo_client::{Quota, acls};
-use rustix::io::Errno;
-use rustix::process::{Pid, test_kill_process};
+use roo_command::errors::{check_path, node_failure};
+use roo_command::failure::{Failure, Result};
+use roo_command::staging::{commit_file, temp_path};
+use roo_command::{quotas, terminal};
 use serde_json::json;
 
 use super::archive::{ArchivedNode, FORMAT, NODE_FILE, folder_name};
-use crate::errors::{check_path, node_failure};
-use crate::failure::{Failure, Result};
 use crate::shell::Shell;
-use crate::{quotas, terminal};
 
 /// Arguments of `roo export`.
 #[derive(Args, Debug)]
@@ -282,40 +280,6 @@ impl Drop for Sink {
             Format::Folder => fs::remove_dir_all(&self.staging_path),
         };
     }
-}
-
-/// Renames a finished file or directory to `target`, and syncs the parent so that the new name
-/// survives a power failure.
-pub fn commit_file(staging_path: &Path, target: &Path) -> io::Result<()> {
-    fs::rename(staging_path, target)?;
-    roo_os::disk::sync_dir(parent(target))
-}
-
-fn parent(target: &Path) -> &Path {
-    let parent = target.parent();
-    let parent = parent.filter(|parent| !parent.as_os_str().is_empty());
-    parent.unwrap_or(Path::new("."))
-}
-
-/// The temporary name of an incomplete export. It contains the process id, and a random part, so that
-/// other users can't put a link there in advance. Also deletes incomplete exports to the same target
-/// whose processes have ended.
-pub fn temp_path(target: &Path) -> PathBuf {
-    let name = target.file_name().and_then(|name| name.to_str());
-    let prefix = format!(".{}.unfinished-", name.unwrap_or("export"));
-    let found = fs::read_dir(parent(target)).into_iter().flatten().flatten();
-    for leftover in found {
-        let name = leftover.file_name();
-        let writer = name.to_str().and_then(|name| name.strip_prefix(&prefix));
-        let writer = writer.and_then(|pid| Pid::from_raw(pid.split('-').next()?.parse().ok()?));
-        if writer.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH)) {
-            // If this fails, the old files do no harm.
-            let _ =
-                fs::remove_file(leftover.path()).or_else(|_| fs::remove_dir_all(leftover.path()));
-        }
-    }
-    let (pid, random) = (std::process::id(), RandomState::new().hash_one(target));
-    target.with_file_name(format!("{prefix}{pid}-{random:016x}"))
 }
 
 #[cfg(test)]

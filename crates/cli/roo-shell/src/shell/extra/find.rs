@@ -1,16 +1,17 @@
 //! `find`: searches for nodes by their name, data, or stat.
 
+use std::time::Duration;
+
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use roo_client::internals::{data_contains, name_matches};
 use roo_client::{Client, ErrorKind, Stat};
+use roo_command::errors::{list_readable, node_failure};
+use roo_command::failure::Result;
 use roo_units::{parse_duration, parse_size};
 use serde_json::json;
-use std::time::Duration;
 
-use crate::errors::{list_readable, node_failure};
-use crate::failure::Result;
 use crate::shell::Shell;
 use crate::shell::format;
 

@@ -10,16 +10,16 @@ use futures_util::TryStreamExt;
 use roo_client::internals::{RestoreSupport, parse_quota};
 use roo_client::subtree::{self, Atomicity, Change, ChangedParts, Entry, PartialWrite, Subtree};
 use roo_client::{Client, ErrorKind, Stat, acls};
+use roo_command::errors::{check_path, exit_after, node_failure, operation_failure};
+use roo_command::failure::{Failure, Result};
+use roo_command::quotas;
+use roo_command::terminal::{and_more, escape, print_warnings};
 use roo_proto::path::{ZOOKEEPER, is_under, join};
 use serde_json::json;
 
 use super::archive::{self, ArchivedNode};
 use super::export::is_folder;
-use crate::errors::{check_path, exit_after, node_failure, operation_failure};
-use crate::failure::{Failure, Result};
-use crate::quotas;
 use crate::shell::Shell;
-use crate::terminal::{and_more, escape, print_warnings};
 
 /// Arguments of `roo import`.
 #[derive(Args, Debug)]

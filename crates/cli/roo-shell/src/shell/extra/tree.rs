@@ -2,12 +2,12 @@
 
 use clap::Args;
 use roo_client::subtree::Listing;
+use roo_command::errors::{list_readable, node_failure};
+use roo_command::failure::Result;
+use roo_command::output::Colour;
 use roo_proto::path::join;
 use serde_json::{Value, json};
 
-use crate::errors::{list_readable, node_failure};
-use crate::failure::Result;
-use crate::output::Colour;
 use crate::shell::Shell;
 use crate::shell::format;
 

@@ -10,11 +10,11 @@ use clap::Args;
 use jiff::Timestamp;
 use roo_client::feed::{Feed, Position};
 use roo_client::{Client, Error, ErrorKind, EventKind, Node, WatchEnd, WatchMode, Zxid, subtree};
+use roo_command::errors::{check_path, operation_failure};
+use roo_command::failure::{Exit, Failure, Result};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
-use crate::errors::{check_path, operation_failure};
-use crate::failure::{Exit, Failure, Result};
 use crate::shell::Shell;
 use crate::shell::events::kind_name;
 use crate::shell::format;

@@ -3,6 +3,7 @@
 use std::sync::mpsc as blocking;
 use std::time::Duration;
 
+use roo_command::terminal::escape;
 use roo_proto::path;
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::Highlighter;
@@ -13,7 +14,6 @@ use tokio::sync::mpsc;
 
 use super::Input;
 use crate::shell::{entry, line};
-use crate::terminal::escape;
 
 /// Timeout for completing a path.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);

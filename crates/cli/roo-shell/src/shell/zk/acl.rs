@@ -2,9 +2,9 @@
 //! ignored.
 
 use roo_client::{Acl, acls};
+use roo_command::failure::{Failure, Result};
+use roo_command::output::Output;
 
-use crate::failure::{Failure, Result};
-use crate::output::Output;
 use crate::shell::Shell;
 
 /// Parses `scheme:id:perms,...`; the id may contain colons.

@@ -3,6 +3,9 @@
 use std::fs;
 
 use roo_client::Reconfig;
+use roo_command::errors::operation_failure;
+use roo_command::failure::{Exit, Failure, Result};
+use roo_command::output::Output;
 use roo_proto::ensemble::Ensemble;
 use serde_json::json;
 
@@ -10,9 +13,6 @@ use super::super::Shell;
 use super::super::explain;
 use super::super::options::ParsedArguments;
 use super::{print_with_stat, read};
-use crate::errors::operation_failure;
-use crate::failure::{Exit, Failure, Result};
-use crate::output::Output;
 
 const CONFIG: &str = roo_proto::path::CONFIG;
 

@@ -2,15 +2,15 @@
 //! are stored in nodes below /zookeeper/quota.
 
 use roo_client::subtree::Listing;
-use roo_client::{Client, Error, ErrorKind, NodeKind, Version};
+use roo_client::{Client, ErrorKind, Version};
+use roo_command::errors::{check_path, operation_failure};
+use roo_command::failure::{Failure, Result};
 use roo_proto::path::{QUOTA, QUOTA_LIMITS};
 use roo_proto::quota::{self, BYTES, BYTES_HARD, COUNT, COUNT_HARD, StatsTrack};
 use serde_json::json;
 
 use super::super::Shell;
 use super::super::options::ParsedArguments;
-use crate::errors::{check_path, operation_failure};
-use crate::failure::{Failure, Result};
 
 /// Pairs of an option's letter, and the key under which its limit is stored in a quota node.
 const LIMITS: [(&str, &str); 4] = [
@@ -64,7 +64,7 @@ pub(super) async fn set(shell: &mut Shell, args: ParsedArguments) -> Result<()> 
     let limits = read(&client, &limits_path).await?;
     let mut limits = limits.unwrap_or_else(unlimited);
     limits.set(key, limit);
-    let result = put(&client, path, &limits.text()).await;
+    let result = roo_command::quotas::put(&client, path, &limits.text()).await;
     result.map_err(|error| operation_failure(&error, &limits_path))?;
     let stats = read(&client, &quota::stats_path(path))
         .await?
@@ -74,33 +74,6 @@ pub(super) async fn set(shell: &mut Shell, args: ParsedArguments) -> Result<()> 
         return shell.out.json(&object);
     }
     warn_if_exceeded(shell, &limits, &stats)
-}
-
-/// Sets the quota of `path`, creating its quota nodes if necessary. `limits` is the text to store,
-/// such as `count=10,bytes=-1`.
-pub async fn put(client: &Client, path: &str, limits: &str) -> Result<(), Error> {
-    let (limits_path, stats_path) = (quota::limits_path(path), quota::stats_path(path));
-    if client.exists(&limits_path).await?.is_some() {
-        client.set(&limits_path, limits, Version::Any).await?;
-        return Ok(());
-    }
-    let kind = NodeKind::Persistent;
-    let slashes = limits_path.match_indices('/').skip(1);
-    for parent in slashes.filter_map(|(at, _)| limits_path.get(..at)) {
-        // Like zkCli, check first: even a failed create would use up a zxid.
-        if client.exists(parent).await?.is_some() {
-            continue;
-        }
-        match client.create(parent, "", kind).await {
-            Err(error) if *error.kind() != ErrorKind::NodeExists => return Err(error),
-            _ => {}
-        }
-    }
-    client.create(&limits_path, limits, kind).await?;
-    client
-        .create(&stats_path, StatsTrack::usage(0, 0).text(), kind)
-        .await?;
-    Ok(())
 }
 
 /// Returns the key and the value of the limit that the options set.

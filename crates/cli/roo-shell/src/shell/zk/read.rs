@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use roo_client::subtree::Listing;
 use roo_client::{Acl, Children, Client, Error, ErrorKind, Node, Stat, acls};
+use roo_command::errors::{check_path, node_failure, operation_failure};
+use roo_command::failure::{Failure, Result};
+use roo_command::node_format;
+use roo_command::output::Output;
 use roo_proto::path::join;
 use serde_json::{Map, Value, json};
 
@@ -14,9 +18,6 @@ use super::super::events::Source;
 use super::super::format;
 use super::super::options::ParsedArguments;
 use super::print_with_stat;
-use crate::errors::{check_path, node_failure, operation_failure};
-use crate::failure::{Failure, Result};
-use crate::output::Output;
 
 /// How many stats `ls -l` requests at a time.
 const STATS_IN_FLIGHT: usize = 500;
@@ -187,7 +188,7 @@ pub(super) async fn get(shell: &mut Shell, mut args: ParsedArguments) -> Result<
         } else if args.has("x") {
             out.line(format::hex_dump(data))
         } else if args.has("b") {
-            out.line(format::base64(data))
+            out.line(node_format::base64(data))
         } else {
             out.data(data)
         }
@@ -216,7 +217,7 @@ pub(super) async fn stat(shell: &mut Shell, mut args: ParsedArguments) -> Result
         let object = json!({ "path": path, "stat": format::stat_json(&stat) });
         return shell.out.json(&object);
     }
-    shell.out.stat(&stat)
+    format::write_stat(&mut shell.out, &stat)
 }
 
 /// `getAcl`.

@@ -1,11 +1,11 @@
 //! zkCli's commands `addWatch` and `removewatches`.
 
 use roo_client::{WatchKind, WatchMode};
+use roo_command::errors::{check_path, operation_failure};
+use roo_command::failure::Result;
 
 use super::super::Shell;
 use super::super::options::ParsedArguments;
-use crate::errors::{check_path, operation_failure};
-use crate::failure::Result;
 
 /// `addWatch`: the watch lasts until the session ends.
 pub(super) async fn add(shell: &mut Shell, args: ParsedArguments) -> Result<()> {

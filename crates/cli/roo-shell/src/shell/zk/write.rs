@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use roo_client::subtree::{self, Atomicity, Change, Listing};
 use roo_client::{CreateOptions, Error, ErrorKind, NodeKind, Stat, Version, acls};
+use roo_command::errors::{
+    check_path, check_sequential, exit_after, keeper_exception_message, node_failure,
+    operation_failure,
+};
+use roo_command::failure::{Exit, Failure, Result};
 use serde_json::json;
 
 use super::super::Shell;
@@ -12,11 +17,6 @@ use super::super::explain;
 use super::super::format;
 use super::super::options::ParsedArguments;
 use super::{acl, invalid_number};
-use crate::errors::{
-    check_path, check_sequential, exit_after, keeper_exception_message, node_failure,
-    operation_failure,
-};
-use crate::failure::{Exit, Failure, Result};
 
 /// The maximum TTL in ms.
 const TTL_MAX: i64 = (1 << 40) - 1;
@@ -186,7 +186,7 @@ fn print_stat(shell: &mut Shell, args: &ParsedArguments, path: &str, stat: &Stat
         return shell.out.json(&json!({ "path": path, "stat": stat }));
     }
     if args.has("s") {
-        shell.out.stat(stat)?;
+        format::write_stat(&mut shell.out, stat)?;
     }
     Ok(())
 }

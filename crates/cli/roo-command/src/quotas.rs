@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use roo_client::{Client, ErrorKind, Quota};
+use roo_client::{Client, Error, ErrorKind, NodeKind, Quota, Version};
 use roo_proto::path::is_under;
+use roo_proto::quota::{self, StatsTrack};
 
 use crate::errors::node_failure;
 use crate::failure::{Exit, Failure, Result};
@@ -65,5 +66,32 @@ pub async fn write(client: &Client, quotas: &Quotas) -> Result<()> {
             return Err(Failure::new(Exit::PartiallyDone, text));
         }
     }
+    Ok(())
+}
+
+/// Sets the quota of `path`, creating its quota nodes if necessary. `limits` is the text to store,
+/// such as `count=10,bytes=-1`.
+pub async fn put(client: &Client, path: &str, limits: &str) -> Result<(), Error> {
+    let (limits_path, stats_path) = (quota::limits_path(path), quota::stats_path(path));
+    if client.exists(&limits_path).await?.is_some() {
+        client.set(&limits_path, limits, Version::Any).await?;
+        return Ok(());
+    }
+    let kind = NodeKind::Persistent;
+    let slashes = limits_path.match_indices('/').skip(1);
+    for parent in slashes.filter_map(|(at, _)| limits_path.get(..at)) {
+        // Like zkCli, check first: even a failed create would use up a zxid.
+        if client.exists(parent).await?.is_some() {
+            continue;
+        }
+        match client.create(parent, "", kind).await {
+            Err(error) if *error.kind() != ErrorKind::NodeExists => return Err(error),
+            _ => {}
+        }
+    }
+    client.create(&limits_path, limits, kind).await?;
+    client
+        .create(&stats_path, StatsTrack::usage(0, 0).text(), kind)
+        .await?;
     Ok(())
 }

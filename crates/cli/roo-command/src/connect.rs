@@ -13,7 +13,7 @@ use roo_units::parse_duration;
 use crate::failure::{Exit, Failure, Result};
 use local_ensemble::{DEFAULT_DIR, EnsembleDir, Server};
 pub use security::SecurityArguments;
-pub(crate) use sessions::Sessions;
+pub use sessions::Sessions;
 
 pub mod local_ensemble;
 mod security;
@@ -317,7 +317,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     result
 }
 
-pub(crate) fn parse_auth(text: &str) -> Result<(String, Vec<u8>), String> {
+pub fn parse_auth(text: &str) -> Result<(String, Vec<u8>), String> {
     match text.split_once(':') {
         Some((scheme, data)) if !scheme.is_empty() => {
             Ok((scheme.to_owned(), data.as_bytes().to_vec()))

@@ -70,9 +70,9 @@ pub struct Failure {
     /// The exit code.
     pub exit: Exit,
     /// zkCli's message for this error, if it has one.
-    pub(crate) zkcli: Option<Box<str>>,
+    pub zkcli: Option<Box<str>>,
     /// Whether the text is a JSON object.
-    pub(crate) is_json: bool,
+    pub is_json: bool,
 }
 
 impl Failure {
@@ -88,7 +88,7 @@ impl Failure {
     }
 
     /// Adds zkCli's message, for scripts that look for it.
-    pub(crate) fn with_zkcli_message(self, message: impl Into<Box<str>>) -> Self {
+    pub fn with_zkcli_message(self, message: impl Into<Box<str>>) -> Self {
         let zkcli = Some(message.into());
         Self { zkcli, ..self }
     }
@@ -100,12 +100,12 @@ impl Failure {
     }
 
     /// zkCli's message, or ours if there is none.
-    pub(crate) fn zkcli_message(&self) -> &str {
+    pub fn zkcli_message(&self) -> &str {
         self.zkcli.as_deref().unwrap_or(&self.text)
     }
 
     /// Replaces our message by zkCli's.
-    pub(crate) fn into_zkcli_wording(self) -> Self {
+    pub fn into_zkcli_wording(self) -> Self {
         let text = self.zkcli_message().to_owned();
         Self::new(self.exit, text)
     }
@@ -157,7 +157,7 @@ pub fn exit_if_problems(has_problems: bool) -> Result<()> {
 }
 
 /// The exit code for an error of the client.
-pub(crate) fn exit_of(error: &Error) -> Exit {
+pub fn exit_of(error: &Error) -> Exit {
     if error.session_lost() || error.outcome_unknown() {
         return Exit::Lost;
     }

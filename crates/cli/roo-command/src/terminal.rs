@@ -113,7 +113,7 @@ pub fn utc(ms: i64) -> String {
 }
 
 /// Returns " and N more" for a truncated list, or nothing if `count` is 0.
-pub(crate) fn and_more(count: usize) -> String {
+pub fn and_more(count: usize) -> String {
     match count {
         0 => String::new(),
         count => format!(" and {count} more"),

@@ -169,7 +169,7 @@ fn zkcli_message(code: ErrorCode, path: &str) -> Option<String> {
 }
 
 /// The message of Java's `KeeperException`.
-pub(super) fn keeper_exception_message(code: ErrorCode, path: &str) -> String {
+pub fn keeper_exception_message(code: ErrorCode, path: &str) -> String {
     let what = match code {
         ErrorCode::SYSTEM_ERROR => "SystemError",
         ErrorCode::RUNTIME_INCONSISTENCY => "RuntimeInconsistency",
@@ -234,7 +234,7 @@ pub fn check_path(path: &str) -> Result<()> {
 }
 
 /// Like [`check_path`], for a path that gets a sequence number.
-pub(super) fn check_sequential(prefix: &str) -> Result<()> {
+pub fn check_sequential(prefix: &str) -> Result<()> {
     check_path(&format!("{prefix}1"))
 }
 

@@ -22,7 +22,7 @@ const JAVA_FLAGS: &str = "CLIENT_JVMFLAGS";
 const SHARED_JAVA_FLAGS: &str = "JVMFLAGS";
 const CONFIGURATION_VARIABLE: &str = "ROO_CLIENT_CONFIGURATION";
 /// Pairs of an environment variable and the key of the setting that it provides.
-pub(crate) const VARIABLES: [(&str, &str); 10] = [
+pub(super) const VARIABLES: [(&str, &str); 10] = [
     ("ROO_TLS", "tls"),
     ("ROO_CA", "ca"),
     ("ROO_CERT", "cert"),
@@ -71,7 +71,7 @@ pub struct SecurityArguments {
 
 impl SecurityArguments {
     /// The options that take a file or a name.
-    pub(crate) const WITH_VALUE: [&str; 6] = [
+    pub const WITH_VALUE: [&str; 6] = [
         "--ca",
         "--cert",
         "--key",
@@ -81,7 +81,7 @@ impl SecurityArguments {
     ];
 
     /// Sets the option `name`. Returns `false` if it isn't one of [`Self::WITH_VALUE`].
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> bool {
+    pub fn set(&mut self, name: &str, value: &str) -> bool {
         let file = match name {
             "--ca" => &mut self.ca,
             "--cert" => &mut self.cert,
@@ -99,7 +99,7 @@ impl SecurityArguments {
     }
 
     /// Fills in unset options from `global_options`, those given before the subcommand's name.
-    pub(crate) fn merge(self, global_options: &Self) -> Self {
+    pub fn merge(self, global_options: &Self) -> Self {
         let Self {
             is_zkcli,
             tls,
@@ -125,7 +125,7 @@ impl SecurityArguments {
     }
 
     /// Whether an option or a variable says how to connect.
-    pub(crate) fn is_configured(&self) -> bool {
+    pub fn is_configured(&self) -> bool {
         let mut names = VARIABLES
             .iter()
             .map(|(name, _)| *name)
@@ -134,7 +134,7 @@ impl SecurityArguments {
     }
 
     /// The connect string in the configuration file. [`Self::apply`] reports problems with that file.
-    pub(crate) fn server(&self) -> Option<String> {
+    pub fn server(&self) -> Option<String> {
         let file = self
             .client_configuration
             .clone()
@@ -147,7 +147,7 @@ impl SecurityArguments {
     }
 
     /// Adds TLS, the login and the credentials to the client's options.
-    pub(crate) fn apply(&self, options: Options) -> Result<Options, Failure> {
+    pub fn apply(&self, options: Options) -> Result<Options, Failure> {
         self.settings(&variable)?.apply(options)
     }
 

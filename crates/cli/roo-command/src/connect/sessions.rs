@@ -16,7 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The sessions of a command that waits for the servers, and goes on after a lost session.
 #[derive(Debug)]
-pub(crate) struct Sessions<'a> {
+pub struct Sessions<'a> {
     arguments: &'a ConnectArguments,
     has_connected: bool,
 }
@@ -25,7 +25,7 @@ pub(crate) struct Sessions<'a> {
 type FailureKind = Option<Discriminant<ErrorKind>>;
 
 impl<'a> Sessions<'a> {
-    pub(crate) const fn new(arguments: &'a ConnectArguments) -> Self {
+    pub const fn new(arguments: &'a ConnectArguments) -> Self {
         Self {
             arguments,
             has_connected: false,
@@ -37,12 +37,12 @@ impl<'a> Sessions<'a> {
     /// # Errors
     /// Only for the first session: if an option or the login is wrong, or if the user has set
     /// `--connect-timeout`. Later, even such errors may pass, as when a certificate is replaced.
-    pub(crate) async fn open(&mut self) -> Result<Client> {
+    pub async fn open(&mut self) -> Result<Client> {
         self.open_within(None).await
     }
 
     /// Like [`Self::open`], but begins no further attempt after `limit`.
-    pub(crate) async fn open_within(&mut self, limit: Option<Duration>) -> Result<Client> {
+    pub async fn open_within(&mut self, limit: Option<Duration>) -> Result<Client> {
         let (began, mut pause) = (Instant::now(), PAUSE_MIN);
         let unreachable = Some(discriminant(&ErrorKind::Unreachable(String::new())));
         let mut reported = Vec::new();

@@ -17,11 +17,11 @@ pub struct Output {
     /// Whether all output is flushed immediately.
     flushes: bool,
     /// Whether colours are wanted.
-    pub(crate) colours: bool,
+    pub colours: bool,
     /// Whether progress is shown.
-    pub(crate) progress: bool,
+    pub progress: bool,
     /// Whether results are JSON.
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 impl Output {
@@ -87,7 +87,7 @@ impl Output {
     }
 
     /// Writes a line. On a terminal, control characters are escaped.
-    pub(crate) fn line(&mut self, text: impl Display) -> Result<()> {
+    pub fn line(&mut self, text: impl Display) -> Result<()> {
         if self.escapes {
             return self.escaped_line(escape_multiline(&text.to_string()));
         }
@@ -96,12 +96,12 @@ impl Output {
 
     /// Writes a line whose untrusted parts have already been escaped, by [`Output::paint`] or
     /// [`Output::escape_name`].
-    pub(crate) fn escaped_line(&mut self, text: impl Display) -> Result<()> {
+    pub fn escaped_line(&mut self, text: impl Display) -> Result<()> {
         self.bytes(format!("{text}\n").as_bytes())
     }
 
     /// Writes text without a line break.
-    pub(crate) fn text(&mut self, text: &str) -> Result<()> {
+    pub fn text(&mut self, text: &str) -> Result<()> {
         if self.escapes {
             return self.bytes(escape_multiline(text).as_bytes());
         }
@@ -109,7 +109,7 @@ impl Output {
     }
 
     /// Escapes an untrusted name if the output is a terminal, so that it can't break the line.
-    pub(crate) fn escape_name<'t>(&self, text: &'t str) -> Cow<'t, str> {
+    pub fn escape_name<'t>(&self, text: &'t str) -> Cow<'t, str> {
         if self.escapes {
             escape(text)
         } else {
@@ -118,14 +118,14 @@ impl Output {
     }
 
     /// Writes raw bytes.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
+    pub fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
         let written = self.out.write_all(bytes);
         written.map_err(|error| terminal::output_failure(&error))?;
         if self.flushes { self.flush() } else { Ok(()) }
     }
 
     /// Writes a line of JSON.
-    pub(crate) fn json(&mut self, value: &impl Serialize) -> Result<()> {
+    pub fn json(&mut self, value: &impl Serialize) -> Result<()> {
         let text = serde_json::to_string(value);
         let text = text.map_err(|error| Failure::failed(error.to_string()))?;
         if self.escapes {
@@ -135,14 +135,14 @@ impl Output {
     }
 
     /// Flushes stdout and writes a line to stderr.
-    pub(crate) fn note(&mut self, text: impl Display) {
+    pub fn note(&mut self, text: impl Display) {
         // If this fails, there's no way to report it.
         let _ = self.out.flush();
         terminal::print_stderr(text);
     }
 
     /// Flushes stdout.
-    pub(crate) fn flush(&mut self) -> Result<()> {
+    pub fn flush(&mut self) -> Result<()> {
         self.out
             .flush()
             .map_err(|error| terminal::output_failure(&error))
@@ -150,7 +150,7 @@ impl Output {
 
     /// Writes a node's data and a line break. For a terminal, control characters are escaped; other
     /// outputs get the raw bytes.
-    pub(crate) fn data(&mut self, data: &[u8]) -> Result<()> {
+    pub fn data(&mut self, data: &[u8]) -> Result<()> {
         if self.escapes {
             return self.line(String::from_utf8_lossy(data));
         }
@@ -159,7 +159,7 @@ impl Output {
     }
 
     /// A name in a colour, if colours are enabled.
-    pub(crate) fn paint(&self, colour: Colour, text: &str) -> String {
+    pub fn paint(&self, colour: Colour, text: &str) -> String {
         let text = self.escape_name(text);
         if !self.colours || text.is_empty() {
             return text.into_owned();
@@ -170,7 +170,7 @@ impl Output {
 
 /// ANSI colour codes.
 #[derive(Clone, Copy)]
-pub(crate) enum Colour {
+pub enum Colour {
     /// Ephemeral nodes.
     Yellow = 33,
     /// Nodes with children.

@@ -1,0 +1,19 @@
+//! What all commands of `roo` share.
+//!
+//! - [`failure`]: the error type of commands, and the exit codes.
+//! - [`terminal`]: prints text, tables and JSON, with control characters escaped.
+//! - [`output`]: results as text or as JSON; [`node_format`]: nodes in them.
+//! - [`connect`]: the connection options.
+//! - [`errors`]: the messages for operations that a server refused.
+//! - [`quotas`]: copies quotas along with their nodes.
+//! - [`staging`]: writes files under a temporary name.
+#![warn(clippy::print_stderr)]
+
+pub mod connect;
+pub mod errors;
+pub mod failure;
+pub mod node_format;
+pub mod output;
+pub mod quotas;
+pub mod staging;
+pub mod terminal;
