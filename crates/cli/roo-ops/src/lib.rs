@@ -2,6 +2,7 @@
 //! itself isn't part of this crate.
 //!
 //! - [`servers`]: finds the servers of an ensemble, and asks them for their status.
+//! - `http`: requests to a join port, and to Kubernetes.
 //! - [`ping`]: checks that a server responds.
 //! - [`pre_stop`]: delays the end of a pod in Kubernetes while the ensemble needs it.
 //! - [`administration`]: `roo client` and `roo session`.
@@ -29,6 +30,7 @@ pub mod encryption;
 pub mod ensemble;
 pub mod events;
 pub mod files;
+mod http;
 pub mod migrate;
 pub mod ping;
 pub mod pre_stop;

@@ -17,6 +17,7 @@ use roo_proto::ids::ServerId;
 use rustix::system::uname;
 use serde_json::Value;
 
+use crate::http::HttpClient;
 use crate::servers::FourLetterClient;
 
 /// Where Kubernetes mounts the credentials of a pod's service account.
@@ -95,7 +96,7 @@ struct Api {
     address: String,
     namespace: String,
     token: String,
-    client: FourLetterClient,
+    client: HttpClient,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +137,7 @@ impl Api {
             },
             namespace: read("namespace")?,
             token: read("token")?,
-            client: FourLetterClient::new(&connect)?.with_timeout(API_TIMEOUT),
+            client: HttpClient::new(connect.options()?, API_TIMEOUT),
         })
     }
 
@@ -148,7 +149,7 @@ impl Api {
         ))
         .header("Authorization", format!("Bearer {token}"))
         .header("Accept", "application/json");
-        match self.client.http(address, request, "").await {
+        match self.client.send(address, request, "").await {
             Ok((status, body)) => parse_scale(status, &body),
             Err(error) => Err(ApiError::Unavailable(format!("{address}: {error}"))),
         }

@@ -3,14 +3,7 @@
 
 use std::time::Duration;
 
-use futures_util::TryFutureExt as _;
 use futures_util::future::join_all;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::client::conn::http1;
-use hyper::header::HOST;
-use hyper::http::request;
-use hyper_util::rt::TokioIo;
-use roo_client::internals::exchange;
 use roo_client::internals::hosts::{self, Servers};
 use roo_client::{Client, ErrorKind, Options, four_letter_word};
 use roo_command::connect::ConnectArguments;
@@ -103,64 +96,32 @@ impl FourLetterClient {
     /// Sends a word to a server, and returns the answer.
     pub async fn ask(&self, address: &str, word: &str) -> Result<String, ProbeError> {
         let answer = four_letter_word(address, word, &self.0).await;
-        let answer = answer.map_err(|error| self.probe_error(&error))?;
+        let answer = answer.map_err(|error| probe_error(&error, &self.0))?;
         if word == "srvr" && answer.is_empty() && self.is_encrypted() {
             return Err(ProbeErrorKind::Rejected.error("it closed the connection; its log says whether this client's certificate is revoked"));
         }
         Ok(answer)
     }
 
-    /// Sends an HTTP request with the same TLS settings and timeout, and returns the status and the body.
-    pub(crate) async fn http(
-        &self,
-        address: &str,
-        request: request::Builder,
-        body: &str,
-    ) -> Result<(u16, String), ProbeError> {
-        const MAX_HTTP_BODY_BYTES: usize = 4 << 20;
-        let request = request
-            .header(HOST, address)
-            .body(body.to_owned())
-            .map_err(|error| ProbeErrorKind::Rejected.error(error.to_string()))?;
-        let send = async |stream| -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
-            let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-            // It ends when the sender is dropped, which also gets its errors.
-            tokio::spawn(connection);
-            let (head, body) = sender.send_request(request.clone()).await?.into_parts();
-            let body = Limited::new(body, MAX_HTTP_BODY_BYTES)
-                .collect()
-                .await?
-                .to_bytes();
-            Ok((
-                head.status.as_u16(),
-                String::from_utf8_lossy(&body).into_owned(),
-            ))
-        };
-        exchange(address, &self.0, |stream| {
-            send(stream).map_err(std::io::Error::other)
-        })
-        .await
-        .map_err(|error| self.probe_error(&error))
-    }
-
-    fn probe_error(&self, error: &roo_client::Error) -> ProbeError {
-        match error.kind() {
-            ErrorKind::Unreachable(why) => {
-                let cause = why.split(" (os error").next().unwrap_or_default();
-                ProbeErrorKind::Unreachable.error(cause)
-            }
-            ErrorKind::TimedOut => {
-                let timeout = self.0.connect_timeout();
-                ProbeErrorKind::Unreachable.error(format!("timed out after {timeout:?}"))
-            }
-            ErrorKind::Rejected(why) => ProbeErrorKind::Rejected.error(why),
-            _ => ProbeErrorKind::Rejected.error(error.reason().to_string()),
-        }
-    }
-
     /// Gets a server's status.
     pub(crate) async fn probe(&self, address: &str) -> Result<ProbedStatus, ProbeError> {
         probe(|command| self.ask(address, command)).await
+    }
+}
+
+/// Converts the error of a request that was sent with `options`.
+pub(crate) fn probe_error(error: &roo_client::Error, options: &Options) -> ProbeError {
+    match error.kind() {
+        ErrorKind::Unreachable(why) => {
+            let cause = why.split(" (os error").next().unwrap_or_default();
+            ProbeErrorKind::Unreachable.error(cause)
+        }
+        ErrorKind::TimedOut => {
+            let timeout = options.connect_timeout();
+            ProbeErrorKind::Unreachable.error(format!("timed out after {timeout:?}"))
+        }
+        ErrorKind::Rejected(why) => ProbeErrorKind::Rejected.error(why),
+        _ => ProbeErrorKind::Rejected.error(error.reason().to_string()),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use hyper::http::request::Request;
+use roo_client::Options;
 use roo_command::failure::{Exit, Failure, Result};
 use roo_command::terminal;
 use roo_credentials::join::{Grant, JoinRequest, Token};
@@ -14,7 +15,7 @@ use roo_tls::{ClientTls, Pinning, TlsSettings};
 use serde_json::json;
 
 use super::POLL_INTERVAL;
-use crate::servers::FourLetterClient;
+use crate::http::HttpClient;
 
 /// How long to try while no member can decide, and how long one request may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +33,7 @@ pub(super) async fn send(
         ..TlsSettings::default()
     };
     let tls = ClientTls::load(settings).context("cannot use TLS")?.0;
-    let client = FourLetterClient::encrypted(tls).with_timeout(REQUEST_TIMEOUT);
+    let client = HttpClient::new(Options::default().with_tls(tls), REQUEST_TIMEOUT);
     let (began, mut reported) = (Instant::now(), Vec::new());
     loop {
         let mut failures = Vec::new();
@@ -71,13 +72,9 @@ fn unavailable(server: &str, why: &str) -> Failure {
 }
 
 /// Returns the status and the body.
-async fn post(
-    client: &FourLetterClient,
-    server: &str,
-    request: &JoinRequest,
-) -> Result<(u16, String)> {
+async fn post(client: &HttpClient, server: &str, request: &JoinRequest) -> Result<(u16, String)> {
     client
-        .http(server, Request::post("/join"), &json!(request).to_string())
+        .send(server, Request::post("/join"), &json!(request).to_string())
         .await
         .map_err(|error| match error.kind {
             ProbeErrorKind::Unreachable => unavailable(server, &error.message),
