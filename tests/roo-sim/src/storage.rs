@@ -455,7 +455,7 @@ impl Storage {
         match work {
             Work::Sync(batch) => {
                 worker.sync(host)?;
-                if self.prefills && worker.store().log().needs_prefill(0) {
+                if self.prefills && worker.store().log().zeros_ahead() == Some(0) {
                     worker.store().prefill_log(8192)?;
                 }
                 self.unwritten_bytes -= batch.bytes;

@@ -15,9 +15,11 @@ use std::sync::Arc;
 
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::jute::Reader;
 use roo_proto::knob::Knob;
 use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::WitnessedZxids;
+use roo_proto::txn::TxnHeader;
 use roo_replica::durable_log::DurableLog;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
@@ -87,6 +89,8 @@ pub struct SyncGroup {
     pub records: usize,
     /// The total size of the records.
     pub bytes: usize,
+    /// When the leader proposed the newest batch among them, by its own clock.
+    pub time: WallTime,
 }
 
 /// What the caller must do before it calls [`StorageWorker::run`] again.
@@ -335,6 +339,11 @@ impl StorageWorker {
                     batch
                         .records()
                         .for_each(|(zxid, record)| self.store.append(zxid, record));
+                }
+                if let Some((_, record)) = batch.records().next()
+                    && let Ok(header) = TxnHeader::decode(&mut Reader::new(record))
+                {
+                    self.unsynced.time = WallTime(header.time);
                 }
                 self.unsynced.last = batch.last();
                 self.unsynced.records += batch.count();

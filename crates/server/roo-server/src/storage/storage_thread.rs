@@ -391,11 +391,7 @@ impl LogSyncer {
         let event = Event::LogDurable { upto: last };
         self.shared.inbox.push(Input::Event(event));
         if let Some(prefiller) = &mut self.prefiller {
-            let spare_bytes = || {
-                let space = self.shared.disk.space(&self.shared.dir.logs).ok().flatten();
-                space.map_or(u64::MAX, |it| it.free / 16)
-            };
-            let written = prefiller.on_sync(self.worker.store(), batch, began, spare_bytes);
+            let written = prefiller.on_sync(self.worker.store(), batch, began, &self.shared);
             or_abort(written.map_err(Into::into));
         }
     }

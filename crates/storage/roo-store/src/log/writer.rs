@@ -240,22 +240,17 @@ impl LogWriter {
         })
     }
 
-    /// Whether [`Self::prefill`] would speed up the sync of the next `bytes`.
+    /// How many more bytes of records would overwrite the zeros of [`Self::prefill`]. `None` if no
+    /// log is open, or if zeros wouldn't speed up its syncs.
     #[must_use]
-    pub fn needs_prefill(&self, bytes: usize) -> bool {
-        self.open.as_ref().is_some_and(|log| log.file.is_direct()) && !self.has_filled_space(bytes)
-    }
-
-    /// Whether the next `bytes` would overwrite the zeros of [`Self::prefill`].
-    pub(crate) fn has_filled_space(&self, bytes: usize) -> bool {
-        self.open
-            .as_ref()
-            .is_some_and(|log| log.file.end() + bytes as u64 + PADDING_MARGIN < log.filled)
+    pub fn zeros_ahead(&self) -> Option<u64> {
+        let log = self.open.as_ref().filter(|log| log.file.is_direct())?;
+        Some(log.filled.saturating_sub(log.file.end() + PADDING_MARGIN))
     }
 
     /// Frees the unused zeros, which every reader of the file would have to check.
     pub(crate) fn trim(&mut self) -> Result<(), StoreError> {
-        if self.has_filled_space(0)
+        if self.zeros_ahead() > Some(0)
             && let Some(log) = &mut self.open
         {
             (log.size, log.filled) = (log.file.end() + PADDING_MARGIN, 0);

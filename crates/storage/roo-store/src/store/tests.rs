@@ -590,7 +590,7 @@ fn a_crash_at_any_step_of_using_filled_logs_loses_nothing_and_raises_no_doubt() 
                     server.store.roll()?;
                 }
             }
-            assert!(server.store.log().has_filled_space(0));
+            assert!(server.store.log().zeros_ahead() > Some(0));
             server.store.close()
         };
         crash_at_every_step(&disk, work, |disk, promised, _| {
@@ -613,7 +613,7 @@ fn any_sectors_of_a_large_batch_may_reach_a_filled_log() {
             .into_iter()
             .for_each(|zxid| server.append(zxid, seed));
         server.store.write().unwrap();
-        assert!(server.store.log().has_filled_space(0));
+        assert!(server.store.log().zeros_ahead() > Some(0));
         let mut random = seed;
         disk.crash(&mut |bound| {
             random = random * 75 % 65_537;
@@ -633,7 +633,7 @@ fn zeros_overwrite_no_record_and_add_no_log() {
         server.write(&[zxid]).unwrap();
         server.store.prefill_log(bytes).unwrap();
     }
-    assert!(server.store.log().has_filled_space(0));
+    assert!(server.store.log().zeros_ahead() > Some(0));
     assert_eq!(list_logs(&disk, &path("")).unwrap().len(), 1);
     assert_eq!(
         Server::on(&disk.after_kill(), STANDALONE).history,
