@@ -30,7 +30,6 @@ use crate::scenario::{Servers, in_work_dir_or_keep, run_jobs, step};
 use scenarios::Scenario;
 use table::{Record, Results};
 use trial::Trial;
-use verdict::Verdict;
 
 /// Arguments of `e2e outages`.
 #[derive(Args, Debug)]
@@ -163,7 +162,7 @@ fn run_scenario(args: &OutagesArgs, scenario: &Scenario, dir: &Path, preload: &s
     print!("{}", results.rows(scenario));
     completion?;
     let verdict = results.verdict(scenario);
-    let has_failed = servers != Servers::Apache && matches!(verdict, Verdict::Failed(_));
+    let has_failed = servers != Servers::Apache && verdict.fails(scenario);
     ensure!(!has_failed, "{verdict}");
     if !args.keep && dir.exists() {
         fs::remove_dir_all(dir)?;

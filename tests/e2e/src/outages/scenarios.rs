@@ -110,15 +110,14 @@ pub(super) struct Scenario {
     pub(super) session_ms: u16,
     /// How long the measurement lasts at least.
     pub(super) length: Duration,
-    /// The fixed part of the noise in the longest pause.
-    pub(super) noise_ms: u64,
     /// The seed of a random schedule.
     pub(super) seed: Option<u64>,
     /// Whether milliseconds matter. It then runs alone, and JVMs are warmed up thoroughly.
     pub(super) is_precise: bool,
     pub(super) is_in_apache: bool,
-    /// Whether RooKeeper is known to fall short. The book says so, and the run doesn't fail.
-    pub(super) is_open: bool,
+    /// Whether a longer pause than Apache's has a known reason. The row is still called slower, but the
+    /// run doesn't fail.
+    pub(super) may_be_slower: bool,
     /// Whether it runs as part of `--sample`, where a slow machine must not change the verdict.
     pub(super) is_sample: bool,
 }
@@ -135,11 +134,10 @@ impl Scenario {
         settings: &[],
         session_ms: 10_000,
         length: Duration::ZERO,
-        noise_ms: 250,
         seed: None,
         is_precise: false,
         is_in_apache: true,
-        is_open: false,
+        may_be_slower: false,
         is_sample: false,
     };
 

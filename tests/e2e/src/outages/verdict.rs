@@ -8,6 +8,8 @@ use super::scenarios::{Goal, Scenario};
 
 /// Pauses and dropped connections may exceed Apache's by one part in this many, which is noise.
 const NOISE_DIVISOR: u8 = 5;
+/// Pauses may exceed that by this much.
+pub(super) const NOISE_MS: u64 = 250;
 
 /// What happened in a scenario with one kind of server.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -56,8 +58,8 @@ pub(super) enum Verdict {
     Passed,
     /// An outcome is missing.
     Incomplete,
-    /// RooKeeper is known to fall short.
-    Open(String),
+    /// Only the pause is longer than Apache's, by more than noise.
+    Slower,
     Failed(String),
 }
 
@@ -71,13 +73,25 @@ impl Verdict {
             return Self::Incomplete;
         };
         let mut reasons = missed_goals(scenario, ours);
-        let worse = apache.map_or_else(Vec::new, |it| regressions(ours, it, scenario.noise_ms));
-        reasons.extend(worse.into_iter().map(str::to_owned));
+        // Keeping the data, or coming back at all, is worth a disruption.
+        let comparable =
+            apache.filter(|it| it.lost_writes <= ours.lost_writes && !it.is_unavailable);
+        let impacts = comparable.map(|it| [ours, it].map(|it| it.clients.unwrap_or_default()));
+        reasons.extend(impacts.into_iter().flat_map(regressions).map(str::to_owned));
         match reasons.is_empty() {
-            true if apache.is_none() && scenario.is_in_apache => Self::Incomplete,
-            true => Self::Passed,
-            false if scenario.is_open => Self::Open(reasons.join("; ")),
             false => Self::Failed(reasons.join("; ")),
+            true if apache.is_none() && scenario.is_in_apache => Self::Incomplete,
+            true if impacts.is_some_and(is_slower) => Self::Slower,
+            true => Self::Passed,
+        }
+    }
+
+    /// Whether the run of a scenario with this result fails.
+    pub(super) const fn fails(&self, scenario: &Scenario) -> bool {
+        match self {
+            Self::Passed | Self::Incomplete => false,
+            Self::Slower => !scenario.may_be_slower,
+            Self::Failed(_) => true,
         }
     }
 }
@@ -87,7 +101,7 @@ impl fmt::Display for Verdict {
         match self {
             Self::Passed => write!(out, "passed"),
             Self::Incomplete => write!(out, "not compared"),
-            Self::Open(reasons) => write!(out, "**open**: {reasons}"),
+            Self::Slower => write!(out, "**slower**"),
             Self::Failed(reasons) => write!(out, "**failed**: {reasons}"),
         }
     }
@@ -118,21 +132,18 @@ fn missed_goals(scenario: &Scenario, ours: &Outcome) -> Vec<String> {
     missed
 }
 
-/// The ways in which applications fare worse with RooKeeper.
-fn regressions(ours: &Outcome, apache: &Outcome, noise_ms: u64) -> Vec<&'static str> {
-    // Keeping the data, or coming back at all, is worth a disruption.
-    if apache.lost_writes > ours.lost_writes || apache.is_unavailable {
-        return Vec::new();
-    }
-    let [ours, apache] = [ours, apache].map(|it| it.clients.unwrap_or_default());
-    let longest = apache.pause_ms + apache.pause_ms / u64::from(NOISE_DIVISOR) + noise_ms;
+fn is_slower([ours, apache]: [Impact; 2]) -> bool {
+    ours.pause_ms > apache.pause_ms + apache.pause_ms / u64::from(NOISE_DIVISOR) + NOISE_MS
+}
+
+/// The ways other than the pause in which applications fare worse with RooKeeper.
+fn regressions([ours, apache]: [Impact; 2]) -> impl Iterator<Item = &'static str> {
     let most_dropped = apache.dropped + apache.dropped / usize::from(NOISE_DIVISOR);
     let worse = [
-        (ours.pause_ms > longest).then_some("a longer pause"),
         (ours.dropped > most_dropped).then_some("more dropped connections"),
         (ours.expired > apache.expired).then_some("more lost sessions"),
     ];
-    worse.into_iter().flatten().collect()
+    worse.into_iter().flatten()
 }
 
 #[cfg(test)]
@@ -166,7 +177,7 @@ mod tests {
     fn each_measure_fails_just_beyond_its_noise() {
         let judge = |ours| compare(&ours, &outcome(1000, 10, 5));
         assert_eq!(judge(outcome(1450, 12, 5)), Verdict::Passed);
-        assert_eq!(judge(outcome(1451, 0, 0)), failed("a longer pause"));
+        assert_eq!(judge(outcome(1451, 0, 0)), Verdict::Slower);
         assert_eq!(judge(outcome(0, 13, 0)), failed("more dropped connections"));
         assert_eq!(judge(outcome(0, 0, 6)), failed("more lost sessions"));
     }
@@ -200,7 +211,7 @@ mod tests {
 
     #[test]
     fn goals_count_even_if_apache_is_worse_or_missing() {
-        let mut strict = Scenario {
+        let strict = Scenario {
             goals: &[Goal::PauseMs(1000)],
             ..PLAIN
         };
@@ -212,10 +223,18 @@ mod tests {
         );
         assert_eq!(Verdict::of(&strict, Some(&ours), None), failed(reason));
         assert_eq!(Verdict::of(&PLAIN, Some(&ours), None), Verdict::Incomplete);
-        strict.is_open = true;
-        assert_eq!(
-            Verdict::of(&strict, Some(&ours), None),
-            Verdict::Open(reason.into())
-        );
+    }
+
+    #[test]
+    fn a_known_reason_changes_no_verdict_and_only_excuses_a_longer_pause() {
+        let known = Scenario {
+            may_be_slower: true,
+            ..PLAIN
+        };
+        let judge = |ours| Verdict::of(&known, Some(&ours), Some(&outcome(1000, 0, 0)));
+        let slower = judge(outcome(1451, 0, 0));
+        assert_eq!(slower, Verdict::Slower);
+        assert!(slower.fails(&PLAIN) && !slower.fails(&known));
+        assert!(judge(outcome(1451, 0, 1)).fails(&known));
     }
 }

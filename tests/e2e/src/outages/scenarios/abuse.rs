@@ -26,6 +26,7 @@ use super::operator::{ALL_WORDS, data_dir, stop};
 use crate::certificates::Certificates;
 use crate::outages::load::Load;
 use crate::outages::trial::Trial;
+use crate::outages::verdict::NOISE_MS;
 
 /// How long other clients may wait for a reply or a handshake while thousands of clients connect,
 /// as a multiple of the control.
@@ -272,7 +273,7 @@ fn abuse(
     trial.cluster.servers.check_logs()?;
     let longest = trial.load.observations().latencies.iter().copied().max();
     let longest = longest.unwrap_or_default();
-    let noise = Duration::from_millis(trial.scenario.noise_ms);
+    let noise = Duration::from_millis(NOISE_MS);
     let limit = control.mul_f64(max_wait).max(noise);
     trial.require(longest < limit, format!("a wait of over {limit:.1?}"));
     let peak = peak_mib(trial.cluster.member(1).running()?.pid())?;

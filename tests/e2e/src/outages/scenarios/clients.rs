@@ -15,26 +15,20 @@ use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 
 pub(super) const SMALL_MEMORY: &[&str] = &[crate::cost::SMALL_MEMORY];
 
-/// These scenarios compete for the machine's CPUs and disk, so their pauses vary more.
-pub(super) const BUSY: Scenario = Scenario {
-    noise_ms: 1000,
-    ..Scenario::HARMLESS
-};
-
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "logins",
         description: "200 clients at one address log in, with a user's old and new password",
         script: logins,
         settings: &["maxClientCnxns=0"],
-        ..BUSY
+        ..Scenario::HARMLESS
     },
     Scenario {
         name: "slow-reader",
         description: "with little memory, a client asks for 100 MB and reads them 3 s later",
         script: slow_reader,
         settings: SMALL_MEMORY,
-        ..BUSY
+        ..Scenario::HARMLESS
     },
     Scenario {
         name: "follower-backlog",
@@ -47,7 +41,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             write_values(trial, leader, 100, 1_000_000, Duration::ZERO)
         },
         session_ms: 18_000,
-        ..BUSY
+        ..Scenario::HARMLESS
     },
     Scenario {
         name: "overwrites",
@@ -57,27 +51,27 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             write_values(trial, leader, 200, 1_000_000, Duration::ZERO)
         },
         settings: SMALL_MEMORY,
-        ..BUSY
+        ..Scenario::HARMLESS
     },
     Scenario {
         name: "many-watches",
         description: "a client watches 85,000 paths of 800 bytes",
         script: many_watches,
-        ..BUSY
+        ..Scenario::HARMLESS
     },
     Scenario {
         name: "long-handshakes",
         description: "with little memory, 58 connections leave a first packet of 1 MB unfinished",
         script: long_handshakes,
         settings: &[SMALL_MEMORY[0], "maxClientCnxns=0"],
-        ..BUSY
+        ..Scenario::HARMLESS
     },
     Scenario {
         name: "many-checks",
         description: "a client with 1,000 identities sends a multi of 55,000 checks",
         script: many_checks,
 
-        ..BUSY
+        ..Scenario::HARMLESS
     },
 ];
 

@@ -19,7 +19,6 @@ use crate::outages::trial::Trial;
 /// Starting three more servers on the same machine delays the others.
 const COPIES: Scenario = Scenario {
     spares: 3,
-    noise_ms: 1000,
     ..Scenario::HARMLESS
 };
 

@@ -222,7 +222,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "all servers start on empty directories, and syncs take 1 s",
         script: first_start_with_slow_syncs,
         // The first session also waits for two syncs of the key of its password, which Apache lacks.
-        noise_ms: 2000,
+        may_be_slower: true,
         ..Scenario::DEFAULT
     },
     Scenario {

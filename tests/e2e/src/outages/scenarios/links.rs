@@ -38,8 +38,6 @@ const MAX_STALENESS: Duration = Duration::from_secs(25);
 
 const VOTER: Scenario = Scenario {
     settings: &[WORDS],
-    // The servers write their logs and snapshots to the same disk.
-    noise_ms: 1000,
     ..Scenario::HARMLESS
 };
 

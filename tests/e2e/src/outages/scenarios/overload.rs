@@ -14,7 +14,6 @@ use roo_testkit::wait::Wait;
 use roo_testkit::wire::{self, Decoder, Encoder, op};
 
 use super::Scenario;
-use super::clients::BUSY;
 use crate::cost::client::{Pipe, set_quota};
 use crate::cost::program::Program;
 use crate::cost::requests::OWNER;
@@ -23,7 +22,7 @@ use crate::outages::trial::{MAX_PAUSE, Trial, pipeline};
 
 const SMALL: Scenario = Scenario {
     settings: &[SMALL_MEMORY, "enforceQuota=true", "maxClientCnxns=0"],
-    ..BUSY
+    ..Scenario::HARMLESS
 };
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -123,7 +122,7 @@ pub(in crate::outages) const fn hostile(seed: u64, length: Duration) -> Scenario
         length,
         seed: Some(seed),
         is_in_apache: false,
-        ..BUSY
+        ..Scenario::HARMLESS
     }
 }
 

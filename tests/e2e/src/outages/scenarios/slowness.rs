@@ -107,7 +107,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             trial.cluster.pause(&[leader], Duration::from_secs(1))
         },
         // The pause may begin at any point of a sync.
-        noise_ms: 500,
+        may_be_slower: true,
         ..SILENT_LEADER
     },
     Scenario {
@@ -160,7 +160,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             build_backlog(trial, leader, &[&[16_000][..], &[900; 39]].concat())
         },
         // Ten heartbeats a second take a noticeable part of such a link.
-        noise_ms: 500,
+        may_be_slower: true,
         ..Scenario::HARMLESS
     },
     Scenario {
@@ -174,7 +174,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         },
         session_ms: 40_000,
         // TCP's stalls decide the longest gap: Apache's own varies from 2 to 7 s.
-        noise_ms: 5000,
+        may_be_slower: true,
         ..Scenario::HARMLESS
     },
     Scenario {
@@ -198,7 +198,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         },
         length: Duration::from_secs(12),
         // Each client writes at most once per round trip.
-        noise_ms: 1200,
+        may_be_slower: true,
         ..Scenario::HARMLESS
     },
     Scenario {
@@ -218,7 +218,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         session_ms: 30_000,
         // Each client writes at most once per round trip of 2.2 s, so the longest gap depends on
         // how their writes happen to interleave.
-        noise_ms: 1200,
+        may_be_slower: true,
         ..Scenario::HARMLESS
     },
     Scenario {
@@ -258,7 +258,7 @@ pub(in crate::outages) const fn random(seed: u64) -> Scenario {
         goals: &[NoExpiry],
         session_ms: 18_000,
         // The schedule fixes the range of each sync, but not its length.
-        noise_ms: 1000,
+        may_be_slower: true,
         seed: Some(seed),
         ..Scenario::DEFAULT
     }
