@@ -30,7 +30,8 @@ impl HttpClient {
         request: request::Builder,
         body: &str,
     ) -> Result<(u16, String), ProbeError> {
-        const MAX_BODY_BYTES: usize = 4 << 20;
+        // A joining host gets the whole registry, which a thief may have filled with hosts.
+        const MAX_BODY_BYTES: usize = 256 << 20;
         let request = request
             .header(HOST, address)
             .body(body.to_owned())
@@ -54,5 +55,31 @@ impl HttpClient {
         })
         .await
         .map_err(|error| probe_error(&error, &self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_response_can_hold_a_registry_with_thousands_of_hosts() {
+        const BYTES: usize = 20 << 20;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut lines = BufReader::new(&stream).lines();
+            lines.find(|it| it.as_ref().unwrap().is_empty());
+            let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {BYTES}\r\n\r\n");
+            stream.write_all((head + &"x".repeat(BYTES)).as_bytes())
+        });
+        let client = HttpClient::new(Options::default(), Duration::from_hours(1));
+        let send = async { Ok(client.send(&address, hyper::Request::get("/"), "").await) };
+        let (_, body) = roo_command::connect::block_on(send).unwrap().unwrap();
+        assert_eq!(body.len(), BYTES);
     }
 }

@@ -207,16 +207,24 @@ impl Registry {
             .filter(is_named)
             .map(revoked)
             .collect();
-        if found.is_empty() {
-            return self
-                .revoke_host(name, members)
-                .unwrap_or_else(|| self.revoke_name(name));
+        // A thief can give a client a host's name, or the reverse, so the name counts for both.
+        match (self.revoke_named_hosts(name, members), found.is_empty()) {
+            (None, true) => self.revoke_name(name),
+            (Some(hosts), true) => hosts,
+            (None, false) => Ok(self.revoke_clients(found)),
+            (Some(Ok(hosts) | Err(hosts)), false) => Ok(format!(
+                "{}; a host has this name, too: {hosts}",
+                self.revoke_clients(found)
+            )),
         }
+    }
+
+    fn revoke_clients(&mut self, found: Clients) -> String {
         if found
             .keys()
             .all(|id| self.clients.get(id).is_some_and(|it| it.is_revoked))
         {
-            return Ok("it was already revoked".into());
+            return "it was already revoked".into();
         }
         let more = match found.values().any(|it| it.is_operator) {
             true => ", and all join tokens. Check `roo cert list` for entries that you don't know",
@@ -228,25 +236,33 @@ impl Registry {
         );
         self.clients.extend(found);
         self.next_revision();
-        Ok(text)
+        text
     }
 
     /// `None` if no host has this name.
-    fn revoke_host(&mut self, name: &str, members: &[i64]) -> Option<Result<String, String>> {
+    fn revoke_named_hosts(
+        &mut self,
+        name: &str,
+        members: &[i64],
+    ) -> Option<Result<String, String>> {
         let is_named = |(key, it): &(&String, &Host)| {
             [it.name(), short_id(key), &format!("server.{}", it.id)].contains(&name)
         };
-        let Some(id) = self.trusted_hosts().find(is_named).map(|(_, it)| it.id) else {
-            self.hosts.iter().find(is_named)?;
-            return Some(Ok("this host was already revoked".into()));
-        };
-        if members.contains(&id) {
-            return Some(Err(format!(
+        self.hosts.iter().find(is_named)?;
+        let ids = self.trusted_hosts().filter(is_named).map(|(_, it)| it.id);
+        let (members, others): (Vec<i64>, Vec<i64>) = ids.partition(|id| members.contains(id));
+        self.revoke_hosts(|it| others.contains(&it.id));
+        Some(match (&others[..], &members[..]) {
+            ([], []) => Ok("this host was already revoked".into()),
+            ([], [id, ..]) => Err(format!(
                 "{name} is a member; `roo member remove {id}` removes and revokes it"
-            )));
-        }
-        self.revoke_hosts(|it| it.id == id);
-        Some(Ok("revoked this host, and all join tokens".into()))
+            )),
+            ([_], _) => Ok("revoked this host, and all join tokens".into()),
+            _ => Ok(format!(
+                "revoked {} hosts, and all join tokens",
+                others.len()
+            )),
+        })
     }
 
     /// Revokes the certificates with this name that were issued before there was a registry.

@@ -361,6 +361,25 @@ impl Registry {
         Ok(())
     }
 
+    /// Like [`Self::add_host`], for a host whose token was checked while [`Self::token_key`] was `token_key`.
+    ///
+    /// # Errors
+    /// Also if a revocation has ended the token since.
+    pub fn admit_host(
+        &mut self,
+        token_key: &str,
+        host: Host,
+        public_key: &str,
+        endorser: &HostKey,
+    ) -> Result<(), String> {
+        if self.token_key() != token_key {
+            return Err(
+                "the token has just been revoked; run `roo token create` on a member".into(),
+            );
+        }
+        self.add_host(host, public_key, endorser)
+    }
+
     /// Revokes the hosts that `select` returns true for.
     pub fn revoke_hosts(&mut self, select: impl Fn(&Host) -> bool) {
         let generation = self.ca_generation();

@@ -107,12 +107,26 @@ impl Report {
 }
 
 impl Login {
+    #[cfg(test)]
+    pub(crate) fn recorded(certificate: Description, record: Client) -> Self {
+        Self {
+            certificate,
+            is_superuser: record.is_operator,
+            connection: None,
+            record: Some(record),
+            is_revoked: false.into(),
+        }
+    }
+
     /// Whether `registry` admits this certificate, and if so, whether it's a host's.
     ///
     /// # Errors
     /// With the reason for a refusal.
     pub fn check(&self, registry: &Registry) -> Result<bool, ClientRefusal> {
         registry.check_client(&self.certificate, self.record.as_ref())?;
+        if self.is_revoked() {
+            return Err(ClientRefusal::Unrecorded);
+        }
         Ok(registry.hosts.contains_key(&self.certificate.key_id))
     }
 
@@ -275,22 +289,27 @@ impl TrustStore {
         Ok(login)
     }
 
-    /// Checks a certificate that was admitted earlier.
+    /// Checks a certificate that was admitted earlier. `now` is in ms since 1970.
     ///
     /// # Errors
     /// With the reason for a refusal.
-    pub fn check_login(&self, tree: &Tree, login: &Login) -> Result<(), ClientRefusal> {
+    pub fn check_login(&self, tree: &Tree, login: &Login, now: i64) -> Result<(), ClientRefusal> {
         let registry = self.registry();
-        // A removed host may have fed this server a false tree, which the true one has replaced since.
-        let is_genuine = |it: &&Client| {
+        // After a restore, the tree may lack a record until its host has written it again. That excuses
+        // neither an expired certificate, which nobody could revoke any more, nor one from a removed host,
+        // which may have fed this server a false tree.
+        let is_in_force = |it: &&Client| {
             let signer = registry.hosts.get(&it.signature.signer);
-            signer.is_some_and(|it| it.revoked_in.is_none())
+            (now <= it.expires_at && signer.is_some_and(|it| it.revoked_in.is_none()))
                 || tree
                     .find(&client_path(&login.certificate.fingerprint))
                     .is_some()
         };
-        let record = login.record.as_ref().filter(is_genuine);
-        registry.check_client(&login.certificate, record).map(drop)
+        let record = login.record.as_ref().filter(is_in_force);
+        match registry.check_client(&login.certificate, record)? {
+            false if login.is_superuser => Err(ClientRefusal::Unrecorded),
+            _ => Ok(()),
+        }
     }
 
     fn record_use(&self, tree: &Tree, registry: &Registry, login: &Login, now: i64) {
@@ -358,7 +377,7 @@ impl TrustStore {
         let registry = self.registry();
         let refuse = |login: Arc<Login>| {
             self.record_use(tree, &registry, &login, now);
-            let refusal = self.check_login(tree, &login).err()?;
+            let refusal = self.check_login(tree, &login, now).err()?;
             login.is_revoked.store(true, Ordering::Relaxed);
             Some((login, refusal))
         };

@@ -209,6 +209,24 @@ fn bad_tokens_and_false_servers_leave_nothing_behind() {
 }
 
 #[test]
+fn wrong_tokens_cause_no_writes() {
+    const ATTEMPTS: i64 = 20;
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (_server, join) = a.init();
+    let zxid_of_new = |path: &str| {
+        a.run(&format!("create {path} x")).assert_code(0);
+        let stat = a.run(&format!("stat {path}")).out;
+        let zxid = stat.lines().find_map(|it| it.strip_prefix("cZxid = 0x"));
+        i64::from_str_radix(zxid.unwrap(), 16).unwrap()
+    };
+    let before = zxid_of_new("/before");
+    for _ in 0..ATTEMPTS {
+        b.is_refused(&join.replace("roo.1.", "roo.1.x"), "wrong");
+    }
+    assert!(zxid_of_new("/after") - before < ATTEMPTS);
+}
+
+#[test]
 fn a_join_continues_after_a_kill_at_each_step() {
     let [a, b] = [(); 2].map(|()| Host::new());
     let (_server, _) = a.init();

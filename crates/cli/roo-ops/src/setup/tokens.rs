@@ -46,7 +46,7 @@ enum Command {
     List(ConnectArguments),
     /// Revoke a token. Hosts that have joined with it stay.
     Revoke {
-        /// Token ID: the number that the token starts with
+        /// Token ID: the number after "roo." in the token
         id: u32,
         #[command(flatten)]
         connect: ConnectArguments,

@@ -13,6 +13,10 @@ pub const DAY_MS: i64 = 86_400_000;
 /// How long a certificate that nobody has renewed stays at least. Until then, `roo cert renew` accepts it.
 const GRACE_MS: i64 = 30 * DAY_MS;
 
+/// An open connection updates [`Client::last_used`] once a day. It may outlast its certificate, and only a
+/// record lets an operator see and revoke it.
+const IN_USE_MS: i64 = 3 * DAY_MS;
+
 /// The time before which certificates must have expired to be forgotten, even without a successor. It's a
 /// whole day, so that all servers agree.
 #[must_use]
@@ -25,8 +29,8 @@ pub fn horizon(clients: &Clients, now: i64) -> i64 {
 }
 
 impl Registry {
-    /// Those of `clients` that are no longer needed: their CA is retired, they had expired when their client
-    /// got its latest certificate, or they expired before the [`horizon`].
+    /// Those of `clients` that are no longer needed: their CA is retired, or no connection uses them
+    /// and they expired before the [`horizon`] or before their client got its latest certificate.
     #[must_use]
     pub fn obsolete(&self, clients: &Clients, now: i64) -> BTreeSet<String> {
         let mut renewed_at = BTreeMap::new();
@@ -38,7 +42,8 @@ impl Registry {
         let is_obsolete = |it: &Client| {
             let mut retired = self.cas.values().filter(|ca| ca.is_retired);
             retired.any(|ca| ca.generation == it.ca_generation)
-                || it.expires_at < horizon.max(renewed_at[&it.subject])
+                || (it.expires_at < horizon.max(renewed_at[&it.subject])
+                    && it.last_used < Some(now.saturating_sub(IN_USE_MS)))
         };
         let obsolete = clients.iter().filter(|(_, it)| is_obsolete(it));
         obsolete.map(|(id, _)| id.clone()).collect()

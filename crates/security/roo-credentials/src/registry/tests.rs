@@ -2,6 +2,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use roo_state::rules::Rules;
+use roo_state::state::State;
 use roo_tls::pki::{Authority, endorsed_keys};
 use roo_tls::validity::Validity;
 use rustls::pki_types::CertificateDer;
@@ -9,7 +11,9 @@ use rustls::pki_types::pem::PemObject as _;
 
 use super::nodes::Nodes;
 use super::*;
+use crate::host_dir::{HOST_KEY, HostDir};
 use crate::join::Tokens;
+use crate::trust_store::{Login, TrustStore};
 
 fn day(number: u32) -> SystemTime {
     UNIX_EPOCH + Duration::from_hours(24) * (20_000 + number)
@@ -203,6 +207,20 @@ fn only_a_later_ensemble_revokes_a_host() {
     assert_eq!(registry.trusted_hosts().count(), 0);
 }
 
+#[test]
+fn a_client_and_a_host_cannot_hide_behind_each_others_names() {
+    let (mut registry, ca, first) = with_ca();
+    let thief = join(&mut registry, 2, Some(&first));
+    let decoys = ["server.1", "server.2"].map(|name| sign(&ca, name, 0));
+    let recorded = decoys.map(|it| (it.fingerprint.clone(), record(&it, true, &thief)));
+    let recorded = Clients::from(recorded);
+    for name in ["server.1", "server.2"] {
+        registry.revoke(name, &recorded, &[1]).unwrap();
+    }
+    assert!(registry.trusts_server(1) && !registry.trusts_server(2));
+    assert!(recorded.keys().all(|id| registry.clients[id].is_revoked));
+}
+
 /// Certificates that last a year, for each of `names` clients in each of the `months`.
 fn renewals(names: usize, months: std::ops::Range<u32>) -> Clients {
     let issue = |(name, month): (usize, u32)| {
@@ -241,6 +259,59 @@ fn a_client_that_is_gone_is_forgotten_but_a_wrong_clock_forgets_nobody() {
         let obsolete = registry.obsolete(&clients, millis(now));
         assert_eq!(Vec::from_iter(obsolete), ["0-0", "1-0"]);
     }
+}
+
+#[test]
+fn an_expired_certificate_stays_listed_while_a_connection_uses_it() {
+    let (registry, mut clients) = (with_ca().0, renewals(1, 0..15));
+    clients.get_mut("0-0").unwrap().last_used = Some(millis(day(419)));
+    let obsolete = |now| Vec::from_iter(registry.obsolete(&clients, millis(day(now))));
+    assert_eq!(obsolete(420), ["0-1"]);
+    assert_eq!(obsolete(425), ["0-0", "0-1"]);
+}
+
+#[test]
+fn a_connection_ends_when_the_record_of_its_expired_certificate_is_gone() {
+    let (mut registry, ca, host) = with_ca();
+    let (temporary, tree) = (
+        tempfile::tempdir().unwrap(),
+        State::new(Rules::default(), 0).tree,
+    );
+    let dir = HostDir(temporary.path().into());
+    let alice = sign(&ca, "alice", 0);
+    dir.write(HOST_KEY, &host.to_pem()).unwrap();
+    for accepts_unrecorded in [false, true] {
+        for ca in registry.cas.values_mut() {
+            ca.accepts_unrecorded = accepts_unrecorded;
+        }
+        dir.write_registry(&registry).unwrap();
+        let trust = TrustStore::load(dir.clone(), ServerId(1), &Ensemble::default()).unwrap();
+        let login = Login::recorded(alice.clone(), record(&alice, true, &host));
+        let check = |now| trust.check_login(&tree, &login, millis(day(now)));
+        assert_eq!(
+            [check(1), check(400)],
+            [Ok(()), Err(ClientRefusal::Unrecorded)]
+        );
+    }
+}
+
+#[test]
+fn a_join_fails_if_an_operator_is_revoked_after_its_token_was_checked() {
+    let (mut registry, ca, first) = with_ca();
+    let (token_key, alice) = (registry.token_key(), sign(&ca, "alice", 0));
+    let join = |registry: &mut Registry, id| {
+        let host = Host {
+            id,
+            ..Host::default()
+        };
+        let key = HostKey::generate().unwrap().public_key();
+        registry.admit_host(&token_key, host, &key, &first)
+    };
+    join(&mut registry, 2).unwrap();
+    let recorded = Clients::from([(alice.fingerprint.clone(), record(&alice, true, &first))]);
+    registry.revoke("alice", &recorded, &[]).unwrap();
+    join(&mut registry, 3).unwrap_err();
+    assert!(registry.trusts_server(2) && !registry.trusts_server(3));
 }
 
 #[test]

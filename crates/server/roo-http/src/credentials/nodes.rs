@@ -1,5 +1,6 @@
 //! Writes the nodes of the registry and the join tokens, which only servers may do.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roo_client::{Acl, Client, CreateOptions, ErrorKind, Multi, NodeKind, Result, Version};
@@ -23,14 +24,28 @@ pub(crate) enum Write {
     Delete(String),
 }
 
-/// Opens a session for the server itself, which has seen all earlier writes.
-pub(crate) async fn connect(shared: &Shared, gateway: &Gateway) -> Result<Client> {
-    let caller = Caller {
+fn server() -> Caller {
+    Caller {
         address: ([127, 0, 0, 1], 0).into(),
         ids: [Id::new(SUPER, ""), Id::new(SERVER, "")].into(),
         is_secure: true,
-    };
-    let client = gateway.session(&caller, SESSION_TIMEOUT, None).await?;
+    }
+}
+
+/// Waits until this server has seen all earlier writes. It uses a shared session, so that a stranger's
+/// request causes no write.
+pub(crate) async fn sync(gateway: &Arc<Gateway>) -> Result<()> {
+    gateway
+        .client(&server())
+        .await?
+        .sync(path::PRIVATE)
+        .await
+        .map(drop)
+}
+
+/// Opens a session for the server itself, which has seen all earlier writes.
+pub(crate) async fn connect(shared: &Shared, gateway: &Gateway) -> Result<Client> {
+    let client = gateway.session(&server(), SESSION_TIMEOUT, None).await?;
     client.sync(path::PRIVATE).await?;
     let foreign = foreign_paths(&shared.state.read().tree);
     write_all(

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use super::caller::Caller;
 use super::state::{AppState, Backend};
 use crate::console::json;
-use crate::credentials::changes::update_registry;
+use crate::credentials::changes::{ChangeError, update_registry};
 use crate::credentials::nodes;
 
 const MAX_REQUEST_BYTES: usize = 4096;
@@ -92,13 +92,11 @@ async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusa
         .trust
         .as_ref()
         .ok_or_else(|| refused("it has no pki.dir"))?;
-    let client = nodes::connect(shared, &backend.gateway)
-        .await
-        .map_err(unavailable)?;
+    nodes::sync(&backend.gateway).await.map_err(unavailable)?;
     let stored = Nodes::read(&shared.state.read().tree, TOKENS);
     let mut tokens: Tokens = stored.parse().unwrap_or_default();
     enforce(shared, trust);
-    let mut registry = Registry::clone(&trust.registry());
+    let registry = trust.registry();
     let mut ensemble = Ensemble::clone(&shared.ensemble.active.lock());
     let ids: Vec<i64> = ensemble.members.keys().map(|id| id.0).collect();
     let id = tokens
@@ -111,28 +109,39 @@ async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusa
             "server {id} isn't a member that waits to be adopted; see `roo cert list`"
         )));
     }
-    registry
-        .add_host(request.host(id), &request.public_key, &trust.key)
-        .map_err(refused)?;
-    let ca_keys = trust.dir.ca_keys(&registry);
+    let token_key = registry.token_key();
+    let admit = |it: &mut Registry| {
+        it.admit_host(
+            &token_key,
+            request.host(id),
+            &request.public_key,
+            &trust.key,
+        )?;
+        Ok::<_, String>(it.clone())
+    };
+    // A malformed or revoked key mustn't use up the token.
+    admit(&mut Registry::clone(&registry)).map_err(refused)?;
     let secret =
         peer_secret::path(&config.data_dir, config.ensemble.as_ref()).filter(|it| it.exists());
     let secret = secret
         .map(std::fs::read_to_string)
         .transpose()
         .map_err(unavailable)?;
+    let client = nodes::connect(shared, &backend.gateway)
+        .await
+        .map_err(unavailable)?;
     // This fails if the token has been used or revoked meanwhile.
     nodes::replace(&client, TOKENS, &stored, &Nodes::of(&tokens))
         .await
         .map_err(unavailable)?;
-    trust.update(|it| it.merge(&registry));
-    update_registry(shared, &client, trust, |_| Ok(()))
-        .await
-        .map_err(unavailable)?;
+    let registry = match update_registry(shared, &client, trust, admit).await {
+        Err(ChangeError::Refused(why)) => return Err(refused(why)),
+        result => result.map_err(unavailable)?,
+    };
     Ok(Grant {
         id,
+        ca_keys: trust.dir.ca_keys(&registry),
         registry,
-        ca_keys,
         secret,
         members: ensemble
             .members

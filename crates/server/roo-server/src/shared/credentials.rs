@@ -78,7 +78,9 @@ pub(crate) fn is_refused(
 ) -> bool {
     trust.zip(login).is_some_and(|(trust, login)| {
         merge_tree(shared, trust, state);
-        trust.check_login(&state.tree, login).is_err()
+        trust
+            .check_login(&state.tree, login, shared.clock.wall().0)
+            .is_err()
     })
 }
 
