@@ -1,4 +1,4 @@
-//! Returns free memory to the system (a *trim*): occasionally after the process has grown, and
+//! Returns free memory to the system (a *trim*): occasionally after the process has grown or the tree has shrunk, and
 //! often while it uses more than half of its memory limit. Deleted nodes and sent replies leave
 //! holes in the heap that larger blocks can't use, and that no budget counts.
 
@@ -20,6 +20,9 @@ pub(super) struct HeapTrimmer {
     limit_bytes: u64,
     /// The lowest resident size since the last trim.
     lowest_bytes: u64,
+    /// The size of the tree, and its largest size since the last trim.
+    tree_bytes: u64,
+    peak_tree_bytes: u64,
     next_routine_trim: Instant,
 }
 
@@ -28,8 +31,16 @@ impl HeapTrimmer {
         Self {
             limit_bytes,
             lowest_bytes: 0,
+            tree_bytes: 0,
+            peak_tree_bytes: 0,
             next_routine_trim: Instant::now(),
         }
+    }
+
+    /// Records the memory that the tree counts for.
+    pub(super) fn set_tree_bytes(&mut self, bytes: u64) {
+        self.tree_bytes = bytes;
+        self.peak_tree_bytes = self.peak_tree_bytes.max(bytes);
     }
 
     /// Trims the heap if necessary, and returns the longest time until the next call.
@@ -39,6 +50,7 @@ impl HeapTrimmer {
         if self.is_due(began, bytes) {
             roo_os::memory::release_free_pages();
             self.lowest_bytes = resident_bytes();
+            self.peak_tree_bytes = self.tree_bytes;
             self.next_routine_trim = began + MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
         }
         if self.is_plentiful(bytes) {
@@ -54,9 +66,11 @@ impl HeapTrimmer {
 
     fn is_due(&self, now: Instant, bytes: u64) -> bool {
         if self.is_plentiful(bytes) {
-            // Over hours, rare jobs touch ever more free pages, which stay resident.
+            // Over hours, rare jobs touch ever more free pages, which stay resident. So do those
+            // of deleted nodes.
+            let deleted_bytes = self.peak_tree_bytes - self.tree_bytes;
             now >= self.next_routine_trim + IDLE_PAUSE
-                && bytes > self.lowest_bytes + self.lowest_bytes / 32
+                && bytes + deleted_bytes > self.lowest_bytes + self.lowest_bytes / 32
         } else {
             now >= self.next_routine_trim || self.is_urgent(bytes)
         }
@@ -78,8 +92,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn far_below_the_limit_only_growth_causes_a_trim_and_rarely() {
-        let trimmer = HeapTrimmer {
+    fn far_below_the_limit_only_growth_or_deletions_cause_a_trim_and_rarely() {
+        let mut trimmer = HeapTrimmer {
             lowest_bytes: 100,
             ..HeapTrimmer::new(1000)
         };
@@ -87,6 +101,10 @@ mod tests {
         assert!(trimmer.is_due(now + IDLE_PAUSE, 110));
         assert!(!trimmer.is_due(now + IDLE_PAUSE, 101));
         assert!(!trimmer.is_due(now, 110));
+        for (tree_bytes, is_due) in [(80, false), (79, false), (2, true)] {
+            trimmer.set_tree_bytes(tree_bytes);
+            assert_eq!(trimmer.is_due(now + IDLE_PAUSE, 100), is_due);
+        }
     }
 
     #[test]

@@ -62,6 +62,9 @@ fn run(admin: &Admin, stop: &Receiver<()>) {
         if let Some(console) = admin.shared.console() {
             console.tick();
         }
+        if let Some(state) = admin.shared.state.read_within(Duration::ZERO) {
+            trimmer.set_tree_bytes(state.tree.memory());
+        }
         next_round = Instant::now() + INTERVAL;
         while let Some(rest) = next_round.checked_duration_since(Instant::now()) {
             if stop.recv_timeout(trimmer.poll().min(rest)) != Err(RecvTimeoutError::Timeout) {
