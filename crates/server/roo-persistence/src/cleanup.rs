@@ -287,6 +287,26 @@ mod tests {
     }
 
     #[test]
+    fn a_replaced_history_stays_whole_if_either_directory_has_the_file_keep() {
+        for marked in ["/d", "/logs"] {
+            let disk = SimDisk::new();
+            let dir = DataDir::open(&disk, Path::new("/d"), Path::new("/logs"), true).unwrap();
+            let old = |root| Path::new(root).join("version-2.replaced-2027-01-01T000000Z");
+            for (root, name) in [
+                ("/logs", "log.1"),
+                ("/d", "snapshot.2.gz"),
+                ("/logs", "log.3"),
+                ("/d", "snapshot.4.gz"),
+                (marked, "keep"),
+            ] {
+                disk.create_dir_all(&old(root)).unwrap();
+                disk.replace(&old(root).join(name), Some(&[0x1f, 0x8b]));
+            }
+            assert_eq!(purge_replaced(&disk, &dir, |_| true).unwrap(), 0);
+        }
+    }
+
+    #[test]
     fn an_intact_snapshot_stays_if_newer_ones_are_damaged() {
         assert_eq!(purge(0, 4), (vec![4, 5], 2));
         assert_eq!(purge(0, 0), (vec![3, 4, 5], 3));

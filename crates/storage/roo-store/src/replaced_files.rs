@@ -121,12 +121,13 @@ fn list_directories(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf>
 /// Like [`list_directories`], without those that must be kept.
 fn removable_directories(disk: &dyn Disk, dir: &Path, reason: Reason) -> Vec<PathBuf> {
     let mut dirs = list_directories(disk, dir, reason);
-    let is_absent = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
-    dirs.retain(|it| {
-        disk.open(&it.join(KEEP_FILE), OpenMode::Read)
-            .is_err_and(is_absent)
-    });
+    dirs.retain(|it| is_removable(disk, it));
     dirs
+}
+
+fn is_removable(disk: &dyn Disk, dir: &Path) -> bool {
+    disk.open(&dir.join(KEEP_FILE), OpenMode::Read)
+        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 /// All directories that servers created for files of `dir`.
@@ -347,7 +348,8 @@ impl ReplacedDir {
     }
 }
 
-/// The histories that a leader's snapshot has [replaced](Reason::Replaced), oldest first.
+/// The histories that a leader's snapshot has [replaced](Reason::Replaced), oldest first, without
+/// those that must be kept.
 #[must_use]
 pub fn replaced_histories(disk: &dyn Disk, dir: &DataDir) -> Vec<DataDir> {
     let [snapshots, logs] = [&dir.snapshots, &dir.logs].map(|dir| {
@@ -364,7 +366,13 @@ pub fn replaced_histories(disk: &dyn Disk, dir: &DataDir) -> Vec<DataDir> {
             locks: Vec::new(),
         }
     };
-    snapshots.into_iter().map(history).collect()
+    let may_shrink =
+        |it: &DataDir| is_removable(disk, &it.snapshots) && is_removable(disk, &it.logs);
+    snapshots
+        .into_iter()
+        .map(history)
+        .filter(may_shrink)
+        .collect()
 }
 
 /// Creates `target` and checks that files of `dir` can be moved there.
