@@ -291,6 +291,18 @@ fn check_parts(source: &BackupSource, backup: &ContinuousBackup, out: &mut Outpu
             Err(error) => return Err(error),
         }
     }
+    if let Some((end, last)) = backup
+        .catalogue
+        .histories
+        .iter()
+        .find_map(|it| it.final_gap())
+    {
+        is_intact = false;
+        let text = format!(
+            "MISSING: changes directly after {end}, so the later ones up to {last} can't be restored"
+        );
+        out.result(text, &json!({ "missing_after": end.to_string() }))?;
+    }
     if let Some(replay) = newest {
         print_summary(out, "newest data", &replay)?;
     }

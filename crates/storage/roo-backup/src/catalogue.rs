@@ -147,6 +147,13 @@ impl History {
     pub fn end(&self) -> Option<Zxid> {
         self.chains().last().map(Chain::end)
     }
+
+    /// If a gap cuts the newest segments off from every snapshot: [`Self::end`], and the last zxid in them.
+    #[must_use]
+    pub fn final_gap(&self) -> Option<(Zxid, Zxid)> {
+        let last = self.segments.iter().map(|it| it.last).max()?;
+        self.end().filter(|end| *end < last).map(|end| (end, last))
+    }
 }
 
 impl Catalogue {

@@ -303,4 +303,17 @@ mod tests {
             fs::write(&path, intact).unwrap();
         }
     }
+
+    #[test]
+    fn a_check_notices_changes_that_a_missing_segment_has_cut_off() {
+        let dir = backup(&[HISTORY]);
+        let location = Location::Directory(dir.path().to_owned());
+        let store = Store::open(&location, &Credentials::default()).unwrap();
+        let times = (WallTime(0), WallTime(0));
+        let later = Segment::of(b"x", Zxid(0x1000), Zxid(0x1010), times);
+        block_on_storage(store.put_segment(HISTORY, &later, b"x".to_vec())).unwrap();
+        let source = BackupSource::trusted(dir.path());
+        let result = crate::backup::check(&source, &mut Output::new(false));
+        assert_eq!(Failure::from(result.unwrap_err()).exit, Exit::Problems);
+    }
 }
