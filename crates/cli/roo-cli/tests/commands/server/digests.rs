@@ -196,7 +196,7 @@ fn two_servers_that_disagree_keep_their_data_until_the_third_outvotes_the_leader
 }
 
 #[test]
-fn migrate_verify_finds_a_different_node_without_digests() {
+fn migrate_check_and_verify_find_a_different_node_without_digests() {
     let dir = tempfile::tempdir().unwrap();
     let mut ensemble = ensemble_with(dir.path(), &["digest.enabled=false"]);
     let wrong = ensemble.find("follower").unwrap();
@@ -207,6 +207,12 @@ fn migrate_verify_finds_a_different_node_without_digests() {
     follower.restart().unwrap();
     ensemble.await_ready().unwrap();
     assert_eq!(first_value(&ensemble[wrong]), WRONG);
-    let output = Output::of(&mut command(&hosts, dir.path(), &["migrate", "verify"]));
-    output.assert_all(6, &["have different data, for example at /n"]);
+    let config = ensemble[wrong].config_file();
+    for line in [
+        &["migrate", "check", config.to_str().unwrap()][..],
+        &["migrate", "verify"],
+    ] {
+        let output = Output::of(&mut command(&hosts, dir.path(), line));
+        output.assert_all(6, &["have different data, for example at /n"]);
+    }
 }

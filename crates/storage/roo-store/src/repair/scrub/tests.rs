@@ -375,3 +375,26 @@ fn a_file_that_cannot_be_read_hides_no_damage_in_another() {
         );
     }
 }
+
+#[test]
+fn an_old_record_above_todays_limit_hides_no_new_damage() {
+    let (disk, mut server) = running(MEMBER);
+    for (counter, bytes) in (11..).zip([100_000, 300, 300, 300, 300]) {
+        let zxid = Zxid::new(2, counter);
+        server.store.roll().unwrap();
+        server.append(zxid, bytes);
+        server.store.sync().unwrap();
+        server.snapshot(zxid).unwrap();
+    }
+    let damaged = path("snapshot.20000000f");
+    Fault::FlippedBit.apply(&disk, &disk, &damaged).unwrap();
+    let mut baseline = server.store.baseline().unwrap();
+    baseline.max_payload = 10_000;
+    let old = &mut OldFiles::default();
+    let findings = check(&server.disk, &server.dir, &baseline, old, &read_snapshot).unwrap();
+    let found = [findings.skipped, findings.damage];
+    let paths = found
+        .each_ref()
+        .map(|it| Vec::from_iter(it.iter().map(StoreError::path)));
+    assert_eq!(paths, [[&path("log.20000000b")], [&damaged]]);
+}
