@@ -1,6 +1,7 @@
 //! Serves clients: their sockets and packets, and the reads that I/O threads answer themselves.
 //!
-//! - `connection`: one client's [`stream`] and buffers, with [`transport`] between them
+//! - `connection`: one client's [`stream`] and buffers, with [`transport`] between them; who the
+//!   client is, and why its input waits
 //! - [`listener`][]: the ports for clients
 //! - `io_thread`: the event loop of an I/O thread
 //! - `serving`: handles each packet in a `context`, with `login` for authentication packets

@@ -34,9 +34,9 @@ impl Connection {
             location: Location::of(self.peer),
             is_secure: self.stats.is_secure.load(Ordering::Relaxed),
             has_token: false,
-            ids: Arc::clone(&self.ids),
+            ids: Arc::clone(self.identity.ids()),
         };
-        if self.has_token {
+        if self.identity.has_token() {
             principal.add_token();
         }
         principal
@@ -59,12 +59,14 @@ impl ServeContext<'_> {
         header: RequestHeader,
         request: &AdminRequest<'_>,
     ) {
-        let local = conn.stream.socket().and_then(|it| it.local_addr().ok());
+        let socket = conn.socket.stream().socket();
+        let local = socket.and_then(|it| it.local_addr().ok());
         let proof = request.arguments.iter().find(|(name, _)| name == "proof");
         if let (Some(token), Some(local), Some((_, proof))) =
             (&self.shared.admin_token, local, proof)
         {
-            conn.has_token = token.accepts_proof(proof, local, conn.session.0);
+            let is_accepted = token.accepts_proof(proof, local, conn.session.id().0);
+            conn.identity.on_token_proof(is_accepted);
         }
         let file = std::path::absolute(self.config.data_dir.join(TOKEN_FILE)).unwrap_or_default();
         let json = serde_json::json!({ "file": file.to_str() }).to_string();
@@ -93,7 +95,7 @@ impl ServeContext<'_> {
         header: RequestHeader,
         body: &[u8],
     ) {
-        self.work += work_budget::work_of(body.len(), 0, conn.ids.len());
+        self.work += work_budget::work_of(body.len(), 0, conn.identity.ids().len());
         let error_code = match AdminRequest::decode(body) {
             Ok(_) if body.len() > ADMIN_REQUEST_BYTES => {
                 Counters::inc(&self.shared.stats.counters.admin_request_size);
@@ -109,9 +111,9 @@ impl ServeContext<'_> {
                 let call = Call {
                     key: self.key(slot, conn),
                     xid: header.xid,
-                    session: conn.session,
+                    session: conn.session.id(),
                     principal: conn.principal(),
-                    certificate: conn.certificate_login.clone(),
+                    certificate: conn.identity.certificate_login().cloned(),
                     command: request.command.into_owned(),
                     arguments: Arguments(arguments.collect()),
                 };

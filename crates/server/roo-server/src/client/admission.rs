@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use roo_base::limits;
 use roo_proto::error_code::ErrorCode;
+use roo_proto::ids::Time;
 use roo_proto::jute::Reader;
 use roo_proto::op_code;
 use roo_proto::request::{self, MultiOp, MultiReadOp, Request, RequestHeader};
@@ -24,10 +25,9 @@ use roo_state::id_index::AclChecker;
 use roo_state::quota::SubtreeAccess;
 use roo_state::watch::WatcherId;
 
-use crate::client::connection::{Connection, Phase};
+use crate::client::connection::{Connection, Delay};
 use crate::client::context::ServeContext;
 use crate::client::delays::TenantShare;
-use crate::client::membership::Membership;
 use crate::client::work_budget;
 use crate::shared::tenants::{Limit, SMALL_BYTES, Tenant, Tenants, payer_of};
 
@@ -160,8 +160,8 @@ pub(super) enum Admission {
 
 /// Delays a request. Closes the connection if the client has hung up.
 fn postpone(conn: &mut Connection) -> Admission {
-    if conn.hung_up {
-        conn.phase = Phase::Dead;
+    if conn.socket.has_hung_up() {
+        conn.kill();
     }
     Admission::Delayed
 }
@@ -184,17 +184,13 @@ impl<'a> ServeContext<'a> {
         if is_exempt {
             return Admission::Admitted;
         }
-        if conn.delayed_until.is_some_and(|until| self.now < until) {
+        let rate_limit = &mut conn.waits.rate_limit;
+        if rate_limit.is_delayed(self.now) {
             return postpone(conn);
         }
-        if conn.delayed_until.is_none()
-            && conn.next_free_renewal <= self.now
-            && request::is_renewal(header.op, body)
-        {
-            // A holder renews eight times per session timeout. Twice that leaves room for jitter.
+        if rate_limit.has_free_renewal(self.now) && request::is_renewal(header.op, body) {
             let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed).unsigned_abs();
-            conn.next_free_renewal =
-                (self.now).after(Duration::from_millis(u64::from(timeout_ms / 16)));
+            rate_limit.use_free_renewal(self.now, timeout_ms);
             return Admission::Admitted;
         }
         self.find_shares(tenants, slot, conn, header.op, body);
@@ -202,7 +198,9 @@ impl<'a> ServeContext<'a> {
         if conn.budget.has_partial_request() {
             return Admission::Admitted;
         }
-        if conn.delayed_until.take().is_none() {
+        let is_over_limit = if let Some(delay) = conn.waits.rate_limit.end_delay() {
+            delay.is_over_limit
+        } else {
             // Only replies that the I/O thread produces are charged. So under a byte limit, a read
             // waits for earlier requests instead of following them to the replica thread.
             let is_queued_read = !conn.in_flight.is_empty() && !op_code::is_write(header.op);
@@ -210,11 +208,21 @@ impl<'a> ServeContext<'a> {
             if is_queued_read && self.tenants_of_request(tenants).any(has_byte_limit) {
                 return Admission::Delayed;
             }
-            if self.charge_request(tenants, slot, conn, header.op, body) == Admission::Delayed {
-                return Admission::Delayed;
+            let is_over_limit = self.is_over_limit(tenants, conn, header.op, body);
+            if let Some(until) = self.charge_request(tenants, conn, header.op, body, is_over_limit)
+            {
+                let delay = Delay {
+                    until,
+                    is_over_limit,
+                };
+                conn.waits.rate_limit.begin_delay(delay);
+                let entry = (until, slot as usize, conn.generation);
+                self.delays.connections.insert(entry);
+                return postpone(conn);
             }
-        }
-        if !std::mem::take(&mut conn.is_over_limit) {
+            is_over_limit
+        };
+        if !is_over_limit {
             let Some((tenant, max)) = self.exceeded_watch_limit(tenants, slot, header.op, body)
             else {
                 return Admission::Admitted;
@@ -261,18 +269,18 @@ impl<'a> ServeContext<'a> {
         refusal.is_some()
     }
 
-    /// Charges a request to its tenants, and delays it if they exceed a rate. A request that will
-    /// be rejected is delayed and charged like a small one, because the client may retry at once.
+    /// Charges a request to its tenants. If they exceed a rate, returns until when to delay it. A
+    /// request that will be rejected is delayed and charged like a small one, because the client
+    /// may retry at once.
     fn charge_request(
-        &mut self,
+        &self,
         tenants: &'a Tenants,
-        slot: u32,
-        conn: &mut Connection,
+        conn: &Connection,
         op: i32,
         body: &[u8],
-    ) -> Admission {
+        is_over_limit: bool,
+    ) -> Option<Time> {
         let now = self.now;
-        conn.is_over_limit = self.is_over_limit(tenants, conn, op, body);
         let slowest = self.tenants_of_request(tenants).filter_map(|(tenant, _)| {
             let (wait_ms, limit) = tenant.required_delay(now)?;
             Some((wait_ms, limit, tenant))
@@ -280,29 +288,22 @@ impl<'a> ServeContext<'a> {
         let slowest = slowest.max_by_key(|(wait_ms, ..)| *wait_ms);
         let bytes = body.len() as u64;
         for (tenant, operations) in self.tenants_of_request(tenants) {
-            if conn.is_over_limit || is_set_watches(op) {
+            if is_over_limit || is_set_watches(op) {
                 tenant.charge(now, 1, bytes.min(SMALL_BYTES));
             } else {
                 tenant.charge(now, operations, bytes);
             }
         }
-        let Some((wait_ms, limit, tenant)) = slowest else {
-            return Admission::Admitted;
-        };
+        let (wait_ms, limit, tenant) = slowest?;
         let wait_ms = wait_ms.min(longest_wait_ms(conn));
         if wait_ms == 0 {
-            return Admission::Admitted;
+            return None;
         }
         let usage = &tenant.usage;
         usage.delayed.fetch_add(1, Ordering::Relaxed);
         usage.delayed_ms.fetch_add(wait_ms, Ordering::Relaxed);
         self.warn(conn, tenant, "throttled a client", limit);
-        let until = now.after(Duration::from_millis(wait_ms));
-        conn.delayed_until = Some(until);
-        self.delays
-            .connections
-            .insert((until, slot as usize, conn.generation));
-        postpone(conn)
+        Some(now.after(Duration::from_millis(wait_ms)))
     }
 
     /// Charges the reply to a read, whose size is only known now.
@@ -323,18 +324,13 @@ impl<'a> ServeContext<'a> {
         op: i32,
         body: &[u8],
     ) {
-        let is_cached = conn.membership.as_ref().is_some_and(|cached| {
-            Arc::ptr_eq(&cached.tenants, tenants) && Arc::ptr_eq(&cached.ids, &conn.ids)
-        });
-        if !is_cached {
-            let membership = Membership::of(tenants, &conn.ids);
+        if let Some(membership) = conn.identity.update_membership(tenants) {
             let identity_tenants = Arc::clone(&membership.identity_tenants);
             self.io
                 .watches
                 .assign_meters(WatcherId(slot), identity_tenants);
-            conn.membership = Some(Box::new(membership));
         }
-        let membership = conn.membership.as_deref();
+        let membership = conn.identity.membership();
         let Some(membership) = membership.filter(|cached| !cached.is_superuser) else {
             return;
         };
@@ -343,7 +339,7 @@ impl<'a> ServeContext<'a> {
             return;
         }
         let (state, shares) = (self.state, &mut self.delays.shares);
-        let (mut operations, client) = (0, AclChecker::new(state, &conn.ids));
+        let (mut operations, client) = (0, AclChecker::new(state, conn.identity.ids()));
         each_path(op, body, self.config.max_record_bytes(), &mut |path| {
             operations += 1;
             if let Some((root, tenant)) = tenants.subtree_of(state, path) {
@@ -418,7 +414,8 @@ impl<'a> ServeContext<'a> {
         };
         tenants.publish_watch_counts(self.io_index, &mut self.io.watches);
         let servers = || self.shared.ensemble.active.lock().members.len().max(1) as u64;
-        let factor = if conn.is_resumed { servers() + 1 } else { 1 };
+        let is_resumed = conn.session.is_resumed();
+        let factor = if is_resumed { servers() + 1 } else { 1 };
         let full = self.io.watches.meters().and_then(|meters| {
             let own = meters
                 .meters_of(WatcherId(slot))

@@ -6,26 +6,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use roo_base::limits;
-use roo_proto::frame::{self, FrameStatus};
 use roo_proto::ids::Time;
-use roo_proto::op_code;
-use roo_proto::request::RequestHeader;
 use roo_replica::lease::Lease;
 use roo_replica::read_index::ReadIndexState;
 use roo_telemetry::counters::Counters;
 
-use crate::client::connection::{Connection, Phase};
+use crate::client::connection::Connection;
 use crate::client::context::ServeContext;
 use crate::client::fair_share;
 use crate::client::work_budget::REFUSED_READ_WORK;
-
-/// How long a large packet waits in its socket for memory. It's then read anyway, because the
-/// connections that hold the memory may never finish their packets. If one of them only waits for a
-/// slow disk, the wait begins again.
-const MAX_INPUT_WAIT: Duration = Duration::from_secs(2);
 
 /// A read that takes this long is followed by a pause, of at most [`MAX_PAUSE_MS`].
 const LONG_READ_MS: u64 = 10;
@@ -51,10 +42,10 @@ impl ServeContext<'_> {
     /// Returns the lease if it's too old.
     pub(super) fn check_lease(&self, conn: &mut Connection) -> Option<Lease> {
         let lease = self.shared.state.lease();
-        let arrived = conn.awaiting_lease_since.unwrap_or(self.now);
+        let arrived = conn.waits.awaiting_lease_since().unwrap_or(self.now);
         let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
         if lease.since >= self.now || lease.covers(timeout_ms, arrived, self.now) {
-            conn.awaiting_lease_since = None;
+            conn.waits.on_lease_valid();
             return None;
         }
         Some(lease)
@@ -62,8 +53,7 @@ impl ServeContext<'_> {
 
     /// Holds the connection's input until the lease is renewed, or the replica closes the connection.
     pub(super) fn await_lease(&mut self, slot: u32, conn: &mut Connection, lease: Lease) {
-        conn.paused = true;
-        conn.awaiting_lease_since.get_or_insert(self.now);
+        conn.waits.await_lease(self.now);
         self.delays.old_lease.get_or_insert(lease);
         self.delays.awaiting_lease.insert(slot as usize);
     }
@@ -107,7 +97,7 @@ impl ServeContext<'_> {
             in_flight,
             held,
         ) {
-            conn.is_held_by_global_limit = true;
+            conn.waits.await_global_limit();
             &counters.global_outstanding_limit
         } else {
             return false;
@@ -124,15 +114,15 @@ impl ServeContext<'_> {
             return false;
         }
         let counters = &self.shared.stats.counters;
-        let waited_ms = conn
-            .throttled_since
-            .map_or(0, |since| self.now.millis_since(since));
+        let throttled_since = conn.waits.throttled_since();
+        let waited_ms = throttled_since.map_or(0, |since| self.now.millis_since(since));
         let timeout_ms = conn.stats.timeout_ms.load(Ordering::Relaxed);
-        let stale = throttle.is_stale(conn.at_eof || conn.hung_up, waited_ms, timeout_ms);
+        let is_closed = conn.socket.is_at_eof() || conn.socket.has_hung_up();
+        let stale = throttle.is_stale(is_closed, waited_ms, timeout_ms);
         if stale && throttle.drop_stale {
             Counters::inc(&counters.stale_requests_dropped);
-            conn.throttled_since = None;
-            conn.phase = Phase::Dead;
+            conn.waits.leave_throttle();
+            conn.kill();
             return true;
         }
         let outstanding = self.shared.clients.outstanding.load(Ordering::Relaxed);
@@ -143,9 +133,7 @@ impl ServeContext<'_> {
             return false;
         }
         Counters::inc(&counters.request_throttle_wait_count);
-        conn.throttled_since.get_or_insert(self.now);
-        if !conn.is_in_wait_queue {
-            conn.is_in_wait_queue = true;
+        if conn.waits.await_throttle(self.now) {
             self.wait_queue.push_back((slot as usize, conn.generation));
         }
         true
@@ -166,23 +154,12 @@ impl ServeContext<'_> {
         if bytes <= limits::READ_STEP_BYTES {
             return;
         }
-        let (ticket, deadline) = conn.input_ticket.get_or_insert_with(|| {
-            (
-                self.shared
-                    .clients
-                    .large_packets
-                    .enter(bytes, self.waker(slot)),
-                self.now.after(MAX_INPUT_WAIT),
-            )
-        });
-        if self.now >= *deadline && ticket.is_behind_blocked() {
-            *deadline = self.now.after(MAX_INPUT_WAIT);
-        }
-        if self.now < *deadline && !ticket.is_admitted() {
-            (conn.paused, conn.awaits_input_memory) = (true, true);
+        let large_packets = &self.shared.clients.large_packets;
+        let enter = || large_packets.enter(bytes, self.waker(slot));
+        if let Some(deadline) = conn.waits.await_memory(self.now, enter) {
             self.delays
                 .connections
-                .insert((*deadline, slot as usize, conn.generation));
+                .insert((deadline, slot as usize, conn.generation));
         }
     }
 
@@ -190,7 +167,8 @@ impl ServeContext<'_> {
     pub(super) fn await_transaction(&mut self, slot: u32, conn: &mut Connection) {
         if self.state.is_mid_transaction() {
             self.await_lease(slot, conn, self.shared.state.lease());
-            (self.delays.awaits_transaction, conn.awaits_transaction) = (true, true);
+            conn.waits.await_transaction();
+            self.delays.awaits_transaction = true;
         }
     }
 
@@ -199,26 +177,13 @@ impl ServeContext<'_> {
     /// without it.
     pub(super) fn answer_held_pings(&mut self, slot: u32, conn: &mut Connection) {
         // A read index covers the input up to an offset, so no packet may move before that.
-        if !matches!(conn.read_index, ReadIndexState::Idle) {
+        if !matches!(conn.waits.read_index(), ReadIndexState::Idle) {
             return;
         }
-        let (mut at, max_bytes) = (0, self.config.jute_max_buffer);
-        while let Some(FrameStatus::Packet(packet)) = conn
-            .input
-            .get(at..)
-            .map(|rest| frame::front(rest, max_bytes))
-        {
-            let end = at + frame::LENGTH_SIZE + packet.len();
-            if let Some((header, _)) = RequestHeader::split(packet)
-                && header.op == op_code::PING
-            {
-                conn.input.drain(at..end);
-                self.count_received(conn);
-                self.read(slot, conn, header, &[]);
-                // One is enough for this turn.
-                return;
-            }
-            at = end;
+        // One is enough for this turn.
+        if let Some(header) = conn.input.remove_ping(self.config.jute_max_buffer) {
+            self.count_received(conn);
+            self.read(slot, conn, header, &[]);
         }
     }
 }

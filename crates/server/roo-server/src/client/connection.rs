@@ -1,15 +1,19 @@
-//! One client's stream and buffers.
+//! One client's connection: its phase, and the operations that involve several of its parts.
 //!
-//! `input` holds incomplete packets and those that can't be served yet. `output` holds bytes that
-//! the socket can't take yet. While the client is idle, both are empty and use no memory.
-//!
-//! Input may have to wait for the connection's *turn* on its I/O thread; the rate limit of a
-//! *tenant* (a subtree or client identity with its own limits); a *read index* (the zxid that a
-//! linearizable read must see, which the leader confirms); or a renewal of the server's *lease*
-//! (the time for which it may serve clients without hearing from a leader).
+//! - `socket`: the stream, and whether it has input
+//! - `buffers`: the input that isn't served yet, and the output that isn't sent yet
+//! - `session`, `identity` and `extensions`: who the client is, and what it understands
+//! - `waits`: why the input waits
+
+mod buffers;
+mod extensions;
+mod identity;
+mod session;
+mod socket;
+mod waits;
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice, Read, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,25 +23,19 @@ use roo_base::buffer_pool::BufferPool;
 use roo_base::limits;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time, Zxid};
-use roo_replica::read_index::ReadIndexState;
-use roo_sasl::{SaslError, ServerExchange, Step};
 use roo_telemetry::audit::request::{AuditedRequest, Client};
 use roo_telemetry::stats::ConnectionStats;
 
+use self::buffers::{Input, Output};
+use self::extensions::Extensions;
+use self::identity::Identity;
+use self::session::Session;
+pub(crate) use self::socket::Socket;
+use self::waits::Waits;
+pub(crate) use self::waits::{Delay, HeldLogin};
 use crate::client::dialect::Dialect;
-use crate::client::membership::Membership;
-use crate::client::shared_output::SharedOutput;
-use crate::client::stream::Stream;
-use crate::client::transport::Transport;
+use crate::client::shared_output::SharedBody;
 use crate::client::work_budget::WorkBudget;
-use crate::shared::io_handle::NO_SESSION;
-use crate::shared::large_writes::Ticket;
-
-/// The maximum number of slices in one vectored write.
-const WRITE_PIECES: usize = 32;
-
-/// The memory of an identity, with its copy in an index.
-const ID_BYTES: usize = 320;
 
 /// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,146 +70,80 @@ pub(crate) struct Pending {
 
 #[derive(Debug)]
 pub(crate) struct Connection {
-    pub stream: Stream,
-    pub transport: Transport,
     /// The client's address.
     pub peer: SocketAddr,
     /// Distinguishes this connection from others that have used the same slot.
     pub generation: u32,
-    pub phase: Phase,
-    /// Its session, 0 before the handshake.
-    pub session: SessionId,
-    /// The highest zxid in its handshake and its replies. No later reply may have a lower one.
-    pub last_zxid: Zxid,
-    /// The client's proven identities.
-    pub ids: Arc<[Id]>,
-    /// Whether the client has logged in with the admin token.
-    pub has_token: bool,
-    /// The use of its certificate, in an ensemble of `roo init`.
-    pub certificate_login: Option<Arc<roo_credentials::trust_store::Login>>,
-    /// Whether the certificate must be checked again before the first request. At the TLS
-    /// handshake, the server may not have caught up yet.
-    pub needs_certificate_check: bool,
+    phase: Phase,
+    pub socket: Socket,
+    /// The wire format, if it isn't Apache's.
+    dialect: Option<Box<Dialect>>,
+    pub session: Session,
+    pub identity: Identity,
+    pub extensions: Extensions,
     /// Requests that the replica hasn't answered yet, oldest first.
     pub in_flight: VecDeque<Pending>,
-    /// Input that hasn't been served yet.
-    pub input: Vec<u8>,
-    /// Output. The bytes from `sent` on haven't been sent yet.
-    pub output: Vec<u8>,
-    /// How many bytes of `output` have been sent.
-    pub sent: usize,
-    /// Large reply bodies that are shared with other connections, and are sent interleaved with
-    /// `output`.
-    pub shared_output: SharedOutput,
-    /// The socket may have more to read.
-    pub readable: bool,
-    /// All input has been read: the stream is at its end.
-    pub at_eof: bool,
-    /// The complete packets in `input` must wait for replies to earlier ones.
-    pub paused: bool,
-    /// How far the reads at the front of `input` may be served, if they need a read index.
-    pub read_index: ReadIndexState,
-    /// Since when its reads have been waiting for a read index.
-    pub read_index_since: Time,
-    /// The kernel has reported that the client will send no more. Earlier data may still be unread.
-    pub hung_up: bool,
-    /// Since when the request throttle has been holding back the first packet in `input`.
-    pub throttled_since: Option<Time>,
-    /// Since when `input` has been waiting for a renewal of the server's lease, or for the end of a
-    /// partly applied transaction.
-    pub awaiting_lease_since: Option<Time>,
-    /// When its next request is served, if a tenant's limit slows it down.
-    pub delayed_until: Option<Time>,
-    /// From when its next renewal of the session's lease is exempt from tenants' limits.
-    pub next_free_renewal: Time,
-    /// The delayed request will be rejected, because it exceeds a tenant's rate limit by too much.
-    pub is_over_limit: bool,
-    /// The place in the queue of the large write at the front of `input`.
-    pub write_ticket: Option<Ticket>,
-    /// The memory for the large packet at the front of `input`, and until when to wait for it.
-    pub input_ticket: Option<(Ticket, Time)>,
-    pub awaits_input_memory: bool,
-    /// `input` waits for the end of a partly applied transaction. Pings are still read and answered.
-    pub awaits_transaction: bool,
-    /// Whether the handshake has resumed an existing session.
-    pub is_resumed: bool,
-    /// The timeout of the session that would be left behind if the connection ended now.
-    pub open_session_timeout: Option<std::time::Duration>,
-    /// The cached tenants of this connection; `None` until a limit is first checked.
-    pub membership: Option<Box<Membership>>,
-    /// `globalOutstandingLimit` is holding back some of `input`.
-    pub is_held_by_global_limit: bool,
-    /// The connection is in its thread's `wait_queue` for the request throttle.
-    pub is_in_wait_queue: bool,
+    pub input: Input,
+    pub output: Output,
+    pub waits: Waits,
     pub stats: Arc<ConnectionStats>,
     pub budget: WorkBudget,
-    /// The client knows about the extensions of ClickHouse Keeper.
-    pub speaks_keeper: bool,
-    /// Whether the client has read [`roo_proto::restore::ANNOUNCEMENT`].
-    pub speaks_restore: bool,
-    /// The wire format, if it isn't Apache's.
-    pub dialect: Option<Box<Dialect>>,
-    /// The state of the client's SASL login. A connection gets only one attempt.
-    pub login: Option<Box<ServerExchange>>,
-    pub held_login: Option<HeldLogin>,
 }
 
 impl Connection {
     /// A new connection.
     #[must_use]
     pub(crate) fn new(
-        stream: Stream,
-        transport: Transport,
+        socket: Socket,
         peer: SocketAddr,
         generation: u32,
         ids: Arc<[Id]>,
         stats: Arc<ConnectionStats>,
     ) -> Self {
         Self {
-            stream,
-            transport,
             peer,
             generation,
             phase: Phase::AwaitHandshake,
-            session: NO_SESSION,
-            last_zxid: Zxid::ZERO,
-            ids,
-            has_token: false,
-            certificate_login: None,
-            needs_certificate_check: false,
+            socket,
+            dialect: None,
+            session: Session::NONE,
+            identity: Identity::new(ids),
+            extensions: Extensions::default(),
             in_flight: VecDeque::new(),
-            input: Vec::new(),
-            output: Vec::new(),
-            sent: 0,
-            shared_output: SharedOutput::default(),
-            readable: true,
-            at_eof: false,
-            paused: false,
-            read_index: ReadIndexState::Idle,
-            read_index_since: Time(0),
-            hung_up: false,
-            throttled_since: None,
-            awaiting_lease_since: None,
-            delayed_until: None,
-            next_free_renewal: Time(0),
-            is_over_limit: false,
-            write_ticket: None,
-            input_ticket: None,
-            awaits_input_memory: false,
-            awaits_transaction: false,
-            is_resumed: false,
-            open_session_timeout: None,
-            membership: None,
-            is_held_by_global_limit: false,
-            is_in_wait_queue: false,
+            input: Input::default(),
+            output: Output::default(),
+            waits: Waits::default(),
             stats,
             budget: WorkBudget::default(),
-            speaks_keeper: false,
-            speaks_restore: false,
-            dialect: None,
-            login: None,
-            held_login: None,
         }
+    }
+
+    pub(crate) const fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// Serves no further packets for now.
+    pub(crate) const fn await_answer(&mut self) {
+        self.phase = Phase::AwaitAnswer;
+    }
+
+    /// Records that the replica has accepted the handshake.
+    pub(crate) fn begin_session(&mut self, id: SessionId, timeout_ms: i32) {
+        if self.phase == Phase::AwaitAnswer {
+            self.phase = Phase::Serving;
+        }
+        self.session.on_established(id);
+        self.stats.session.store(id.0, Ordering::Relaxed);
+        self.stats.timeout_ms.store(timeout_ms, Ordering::Relaxed);
+    }
+
+    /// Switches to the wire format that the handshake has selected.
+    pub(crate) fn use_dialect(&mut self, dialect: Dialect) {
+        self.dialect = Some(Box::new(dialect));
+    }
+
+    pub(crate) fn dialect(&self) -> Option<&Dialect> {
+        self.dialect.as_deref()
     }
 
     /// Records a reply that has been added to the output.
@@ -224,7 +156,7 @@ impl Connection {
         now: Time,
         latency_ms: u64,
     ) {
-        self.last_zxid = self.last_zxid.max(zxid);
+        self.session.on_reply(zxid);
         self.stats.sent.fetch_add(1, Ordering::Relaxed);
         self.stats.record_reply(op, xid, zxid.0, now, latency_ms);
     }
@@ -234,9 +166,8 @@ impl Connection {
     pub(crate) fn memory(&self) -> usize {
         let listing = self.budget.listing.as_ref();
         let listing_bytes = listing.map_or(0, |listing| listing.names().capacity());
-        let buffers = self.input.capacity() + self.output.capacity() + self.transport.memory();
-        let stream_and_dialect =
-            self.stream.memory() + self.dialect.as_ref().map_or(0, |it| it.memory());
+        let buffers = self.input.buffer.capacity() + self.output.memory();
+        let socket_and_dialect = self.socket.memory() + self.dialect().map_or(0, Dialect::memory);
         let set_watches_bytes = self
             .budget
             .registration
@@ -244,7 +175,7 @@ impl Connection {
             .map_or(0, |it| it.progress.memory() + it.bytes);
         size_of::<Self>()
             + buffers
-            + stream_and_dialect
+            + socket_and_dialect
             + self.budget.bytes_in_flight
             + listing_bytes
             + self
@@ -252,18 +183,8 @@ impl Connection {
                 .search
                 .as_ref()
                 .map_or(0, |it| it.paths().map_or(0, <[u8]>::len))
-            + self.shared_output.memory()
             + set_watches_bytes
-            + self.ids.len() * ID_BYTES
-    }
-
-    /// Forgets why the input has waited, before another attempt to serve it.
-    pub(crate) const fn resume(&mut self) {
-        (
-            self.paused,
-            self.awaits_input_memory,
-            self.awaits_transaction,
-        ) = (false, false, false);
+            + self.identity.memory()
     }
 
     /// Whether the connection takes no more input or output.
@@ -271,17 +192,11 @@ impl Connection {
         matches!(self.phase, Phase::Dead | Phase::Flushing)
     }
 
-    /// Number of bytes that wait to be sent.
-    #[must_use]
-    pub(crate) const fn unsent(&self) -> usize {
-        self.output.len() - self.sent + self.shared_output.unsent()
-    }
-
     /// Whether requests must wait until the client has read more. A long list must be read completely,
     /// because its memory is only freed then.
     pub(crate) const fn has_slow_reader(&self, max_unread: usize) -> bool {
         let sends_list = self.budget.list_permit.is_some() && self.budget.listing.is_none();
-        self.unsent() > if sends_list { 0 } else { max_unread }
+        self.output.unsent() > if sends_list { 0 } else { max_unread }
     }
 
     /// Whether to send `bytes` from a shared body instead of copying them. That isn't possible with
@@ -294,56 +209,32 @@ impl Connection {
     /// How long the reads that can now be served have waited for a read index or for the scheduler.
     #[must_use]
     pub(crate) const fn waited_ms(&self, now: Time) -> u64 {
-        match self.read_index {
-            ReadIndexState::Confirmed { .. } => now.millis_since(self.read_index_since),
-            ReadIndexState::Idle | ReadIndexState::Waiting | ReadIndexState::Requested { .. } => {
-                match self.budget.deferred_at {
-                    Some(since) => now.millis_since(since),
-                    None => 0,
-                }
-            }
+        match (self.waits.confirmed_reads_since(), self.budget.deferred_at) {
+            (Some(since), _) | (None, Some(since)) => now.millis_since(since),
+            (None, None) => 0,
         }
     }
 
-    /// Whether to read from the socket. While requests wait for a read index, a limited amount of
-    /// further input is accepted, so that the next read index covers more requests.
+    /// Whether to read from the socket.
     #[must_use]
     pub(crate) fn wants_read(&self) -> bool {
-        let takes_more = !self.paused
-            || ((self.read_index.is_waiting() || self.awaits_transaction)
-                && self.input.len() < limits::READ_STEP_BYTES);
-        self.readable && takes_more && self.phase != Phase::Dead
+        self.socket.is_readable()
+            && self.waits.accepts_input(self.input.len())
+            && self.phase != Phase::Dead
     }
 
-    /// Reads once from the socket and returns the number of bytes. Sets `readable` and `at_eof`.
+    /// Reads once from the socket, without decrypting, and returns the number of bytes.
     pub(crate) fn read(&mut self, buffer: &mut [u8]) -> usize {
-        loop {
-            match self.stream.read(buffer) {
-                Ok(0) => {
-                    self.readable = false;
-                    self.at_eof = true;
-                    return 0;
-                }
-                Ok(n) => {
-                    // A short read has emptied the socket, and new data will cause another event.
-                    // But if the end of the input was reported together with these bytes, no
-                    // further event follows.
-                    self.readable = n == buffer.len() || self.hung_up;
-                    return n;
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.readable = false;
-                    return 0;
-                }
-                Err(error) => {
-                    tracing::debug!(peer = %self.peer, %error, "cannot read from a client");
-                    self.readable = false;
-                    self.phase = Phase::Dead;
-                    return 0;
-                }
-            }
-        }
+        self.socket.read(buffer).unwrap_or_else(|error| {
+            self.on_read_error(&error);
+            0
+        })
+    }
+
+    #[cold]
+    fn on_read_error(&mut self, error: &io::Error) {
+        tracing::debug!(peer = %self.peer, %error, "cannot read from a client");
+        self.phase = Phase::Dead;
     }
 
     /// Translates received bytes from ClickHouse's wire format, and appends them to `input`. With
@@ -352,46 +243,12 @@ impl Connection {
         let Some(dialect) = &mut self.dialect else {
             return;
         };
-        if let Err(error) = dialect.receive(bytes, &mut self.input) {
+        if let Err(error) = dialect.receive(bytes, &mut self.input.buffer) {
             tracing::debug!(peer = %self.peer, %error, "closed a client");
             self.phase = Phase::Dead;
         } else if dialect.has_block() {
-            // Decompress the remaining blocks first. A later read detects the end of the stream
-            // again.
-            self.readable = true;
-            self.at_eof = false;
-        }
-    }
-
-    /// Writes up to `max` bytes of output. Returns how many, and whether the socket may take more.
-    fn write(&mut self, mut max: usize) -> io::Result<(usize, bool)> {
-        let pieces = self.shared_output.pieces(&self.output, self.sent);
-        if let Transport::Tls(tls) = &mut self.transport {
-            let sent = tls.send(&mut self.stream, pieces, max)?;
-            return Ok((sent.taken, sent.is_flushed));
-        }
-        let mut pieces = pieces.map_while(|piece| {
-            let piece = piece.get(..max).unwrap_or(piece);
-            max -= piece.len();
-            (!piece.is_empty()).then_some(piece)
-        });
-        let written = if self.shared_output.unsent() > 0 {
-            let mut slices = [IoSlice::new(&[]); WRITE_PIECES];
-            for (slice, piece) in slices.iter_mut().zip(pieces) {
-                *slice = IoSlice::new(piece);
-            }
-            self.stream.write_vectored(&slices)
-        } else if let Some(piece) = pieces.next() {
-            self.stream.write(piece)
-        } else {
-            return Ok((0, true));
-        };
-        match written {
-            Ok(0) => Err(io::ErrorKind::WriteZero.into()),
-            Ok(n) => Ok((n, true)),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok((0, true)),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok((0, false)),
-            Err(error) => Err(error),
+            // Decompress the remaining blocks first.
+            self.socket.postpone_eof();
         }
     }
 
@@ -399,52 +256,46 @@ impl Connection {
     /// socket may accept. An emptied buffer is returned to the pool `spare`.
     pub(crate) fn flush(&mut self, spare: &mut BufferPool) -> bool {
         if let Some(dialect) = &mut self.dialect {
-            dialect.send(&mut self.output);
+            dialect.send(&mut self.output.buffer);
         }
         let mut left = limits::WRITE_STEP_BYTES;
         loop {
-            let (written, takes_more) = self.write(left).unwrap_or_else(|error| {
+            let result = self.socket.write(&self.output, left);
+            let (written, takes_more) = result.unwrap_or_else(|error| {
                 tracing::debug!(peer = %self.peer, %error, "cannot write to a client");
                 self.phase = Phase::Dead;
                 (0, false)
             });
-            self.shared_output.advance(&mut self.sent, written);
+            self.output.advance(written);
             left = left.saturating_sub(written);
-            if takes_more && self.unsent() == 0 {
+            if takes_more && self.output.unsent() == 0 {
                 break;
             }
             if !takes_more || left == 0 {
-                self.drop_sent_output();
+                // A dialect has its own offset in the buffer.
+                if self.dialect.is_none() {
+                    self.output.drop_sent();
+                }
                 return takes_more;
             }
         }
-        self.sent = 0;
         if let Some(dialect) = &mut self.dialect {
             dialect.on_output_sent();
         }
-        spare.put(std::mem::take(&mut self.output));
+        self.output.release(spare);
         if self.phase == Phase::Flushing {
             self.phase = Phase::Dead;
         }
         false
     }
 
-    /// Frees the sent part of the output once it's large. A client that always has a reply outstanding never
-    /// empties its buffer.
-    fn drop_sent_output(&mut self) {
-        if self.sent > limits::WRITE_STEP_BYTES.max(self.output.len() / 2) && self.dialect.is_none()
-        {
-            self.output = self.output.split_off(self.sent);
-            self.shared_output.shift(std::mem::take(&mut self.sent));
-        }
-    }
-
     /// The output buffer. If it has no memory, takes a buffer from `spare`.
     pub(crate) fn output(&mut self, spare: &mut BufferPool) -> &mut Vec<u8> {
-        if self.output.capacity() == 0 {
-            self.output = spare.take();
+        let buffer = &mut self.output.buffer;
+        if buffer.capacity() == 0 {
+            *buffer = spare.take();
         }
-        &mut self.output
+        buffer
     }
 
     /// Appends to the output, and returns the memory that the thread must add to its total. That can't wait
@@ -456,18 +307,21 @@ impl Connection {
         bytes.len()
     }
 
-    /// Closes the connection, and drops its output at once.
-    pub(crate) fn abort(&mut self) {
-        self.phase = Phase::Dead;
-        (self.output, self.sent, self.shared_output) = Default::default();
+    /// Appends packets that other connections send, too; if possible without a copy.
+    pub(crate) fn append_shared(&mut self, packets: &Arc<SharedBody>) {
+        if self.dialect.is_none() {
+            self.output.push_shared(Arc::clone(packets));
+        } else {
+            self.output.buffer.extend_from_slice(packets.bytes());
+        }
     }
 
     /// The client, as the audit log names it.
     #[must_use]
     pub(crate) fn client(&self) -> Client<'_> {
         Client {
-            session: self.session,
-            ids: &self.ids,
+            session: self.session.id(),
+            ids: self.identity.ids(),
             address: self.peer.ip(),
         }
     }
@@ -476,8 +330,8 @@ impl Connection {
     #[must_use]
     pub(crate) fn audited_request(&self, op: i32, body: Bytes) -> AuditedRequest {
         AuditedRequest {
-            session: self.session,
-            ids: Arc::clone(&self.ids),
+            session: self.session.id(),
+            ids: Arc::clone(self.identity.ids()),
             address: self.peer.ip(),
             op,
             body,
@@ -497,10 +351,21 @@ impl Connection {
         if self.phase != Phase::Dead {
             self.phase = Phase::Flushing;
         }
-        self.input = Vec::new();
-        (self.write_ticket, self.input_ticket) = (None, None);
-        self.readable = false;
+        self.input = Input::default();
+        self.waits.tickets.release();
+        self.socket.stop_reading();
         self.stats.reading.store(false, Ordering::Relaxed);
+    }
+
+    /// Closes the connection at the end of its round, whether or not its output has been sent.
+    pub(crate) const fn kill(&mut self) {
+        self.phase = Phase::Dead;
+    }
+
+    /// Closes the connection, and drops its output at once.
+    pub(crate) fn abort(&mut self) {
+        self.kill();
+        self.output = Output::default();
     }
 
     /// Closes the connection: after its output has been sent if `flush` is set, otherwise at once.
@@ -508,15 +373,14 @@ impl Connection {
         if flush {
             self.end();
         } else {
-            self.phase = Phase::Dead;
+            self.kill();
         }
     }
-}
 
-/// A throttled login. Its packet stays at the front of the input, and is served again at `until`.
-#[derive(Debug)]
-pub(crate) struct HeldLogin {
-    pub until: Time,
-    /// The result of a SASL step, which can't be repeated.
-    pub step: Option<Box<Result<Step, SaslError>>>,
+    /// Prepares the socket for closing, so that the client still gets what has been sent.
+    pub(crate) fn shut_down(&mut self, scratch: &mut [u8]) {
+        if let Err(error) = self.socket.shut_down(scratch) {
+            self.on_read_error(&error);
+        }
+    }
 }

@@ -46,7 +46,7 @@ use roo_telemetry::stats::Tally;
 use slab::Slab;
 
 use crate::client::admin_call::{Call, WordRequest};
-use crate::client::connection::{Connection, Phase};
+use crate::client::connection::Connection;
 use crate::client::context::RoundTally;
 use crate::client::delays::Delays;
 use crate::client::io_thread::auditing::PendingAudits;
@@ -57,12 +57,11 @@ use crate::client::listener::Listeners;
 use crate::client::reply_cache::ReplyCache;
 use crate::client::scheduler::Scheduler;
 use crate::client::shared_output::SharedBody;
-use crate::client::transport::Transport;
+use crate::shared::Shared;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, IoHandle, IoShared, NO_SESSION, Outbox, OutboxItem};
 use crate::shared::recent_disconnects::DisconnectedClient;
 use crate::shared::tenants::Tenants;
-use crate::shared::{Shared, abandoned_sessions};
 
 /// How many connections are sent the same watch event at once. Further receivers are deferred, so
 /// that the round stays short.
@@ -255,8 +254,7 @@ impl Sockets {
                 CLIENT_PORT | SECURE_PORT => self.accept_at = Some(now),
                 Token(slot) => {
                     if let Some(conn) = self.connections.get_mut(slot) {
-                        conn.readable |= event.is_readable() || event.is_read_closed();
-                        conn.hung_up |= event.is_read_closed();
+                        conn.socket.on_event(event);
                     }
                     self.enqueue(slot);
                 }
@@ -324,7 +322,7 @@ impl Sockets {
 
     fn enqueue(&mut self, slot: usize) {
         match self.connections.get(slot) {
-            Some(conn) if conn.transport.is_handshaking() && conn.wants_read() => {
+            Some(conn) if conn.socket.transport().is_handshaking() && conn.wants_read() => {
                 self.scheduler.wake_for_handshake(slot);
             }
             Some(_) => self.scheduler.wake(slot),
@@ -361,7 +359,7 @@ impl Sockets {
             if let Some(conn) = self.connections.get_mut(slot)
                 && conn.generation == generation
             {
-                conn.is_in_wait_queue = false;
+                conn.waits.leave_wait_queue();
                 self.enqueue(slot);
             }
         }
@@ -464,7 +462,7 @@ impl Sockets {
                 slot: slot_of(slot),
                 generation: conn.generation,
             };
-            let (conn, session, zxid) = (key.conn(), conn.session, state.last_zxid());
+            let (conn, session, zxid) = (key.conn(), conn.session.id(), state.last_zxid());
             self.events.push(Input::Event(Event::WatchesEnded {
                 conn,
                 session,
@@ -498,14 +496,14 @@ impl Sockets {
         let Some(mut conn) = self.connections.try_remove(slot) else {
             return;
         };
-        if let Err(error) = conn.stream.deregister(&self.registry) {
+        if let Err(error) = conn.socket.deregister(&self.registry) {
             tracing::debug!(%error, "cannot stop watching a client's socket");
         }
         let shared = &self.shared;
-        if conn.at_eof {
+        if conn.socket.is_at_eof() {
             Counters::inc(&shared.stats.counters.connection_drop_count);
         }
-        if conn.is_held_by_global_limit {
+        if conn.waits.is_held_by_global_limit() {
             shared
                 .clients
                 .held_connections
@@ -514,7 +512,7 @@ impl Sockets {
         self.buffer_bytes -= conn.budget.accounted_bytes;
         self.scheduler.forget(slot);
         self.delays.awaiting_lease.remove(&slot);
-        drain_and_close(&mut conn, &mut self.arena);
+        conn.shut_down(&mut self.arena);
         let large_bytes = conn.in_flight.iter().map(|pending| pending.large_bytes);
         let large_bytes = large_bytes.sum();
         shared
@@ -553,7 +551,7 @@ impl Sockets {
         }
         self.events.push(Input::Event(Event::Disconnected {
             conn: key.conn(),
-            session: conn.session,
+            session: conn.session.id(),
         }));
         self.release_address(conn.peer.ip());
         self.linger(conn);
@@ -588,12 +586,7 @@ fn send_shared_events(
     let Some(events) = events.filter(|_| !conn.is_closing()) else {
         return;
     };
-    if conn.dialect.is_none() {
-        conn.shared_output
-            .push(conn.output.len(), Arc::clone(events));
-    } else {
-        conn.output.extend_from_slice(events.bytes());
-    }
+    conn.append_shared(events);
     conn.stats.sent.fetch_add(count as u64, Ordering::Relaxed);
     let counters = &shared.stats.counters;
     Counters::add(&counters.packets_sent, count);
@@ -613,9 +606,9 @@ fn note_close(
 ) {
     tracing::debug!(peer = %conn.peer, session = %conn.session, ?why, "close");
     report_close(shared, conn, why, now);
-    if conn.session == NO_SESSION {
+    if conn.session.id() == NO_SESSION {
         // The replica has refused the handshake.
-        conn.open_session_timeout = None;
+        conn.session.on_closed();
     }
     if matches!(why, CloseReason::NotServing | CloseReason::LeaseLapsed) {
         // The replica has abandoned the requests in flight, so their outcome is unknown.
@@ -652,23 +645,6 @@ fn publish_round_stats(shared: &Shared, tally: &RoundTally, began_us: u64) {
     }
 }
 
-/// Discards unread input before closing. Otherwise the kernel would reset the connection, and the
-/// client could lose the last replies.
-fn drain_and_close(conn: &mut Connection, scratch: &mut [u8]) {
-    if let Transport::Tls(tls) = &mut conn.transport {
-        tls.close(&mut conn.stream);
-    }
-    if conn.stream.shutdown_write().is_err() {
-        return;
-    }
-    let mut budget = limits::READ_ROUND_BYTES;
-    conn.readable = true;
-    while conn.readable && budget > 0 {
-        let n = conn.read(scratch);
-        budget = budget.saturating_sub(n.max(1));
-    }
-}
-
 #[allow(clippy::cast_possible_truncation)] // Memory limits the number of connections.
 const fn slot_of(slot: usize) -> u32 {
     slot as u32
@@ -686,12 +662,7 @@ fn complete_handshake(
         conn.end();
         return;
     }
-    if conn.phase == Phase::AwaitAnswer {
-        conn.phase = Phase::Serving;
-    }
-    conn.session = session;
-    conn.stats.session.store(session.0, Ordering::Relaxed);
-    conn.stats.timeout_ms.store(timeout_ms, Ordering::Relaxed);
+    conn.begin_session(session, timeout_ms);
     if let Some(client) = io_shared.clients.get_mut(slot as usize) {
         client.session = session;
     }
@@ -704,16 +675,11 @@ fn record_disconnect(shared: &Shared, conn: &Connection, key: ConnectionKey) {
     let last_contact = io.and_then(|io| Some(io.shared.lock().client(key)?.last_active));
     shared.clients.recent_disconnects.add(DisconnectedClient {
         last_contact,
-        session: conn.session,
+        session: conn.session.id(),
         address: conn.peer,
-        ids: Arc::clone(&conn.ids),
+        ids: Arc::clone(conn.identity.ids()),
     });
-    let key = match conn.session {
-        NO_SESSION if conn.is_resumed => return,
-        NO_SESSION => abandoned_sessions::Key::Connection(key.conn().0),
-        session => abandoned_sessions::Key::Session(session),
-    };
-    if let Some(timeout) = conn.open_session_timeout {
+    if let Some((key, timeout)) = conn.session.left_behind(key.conn()) {
         let expiry = shared.clock.now().after(timeout);
         shared
             .clients

@@ -3,14 +3,15 @@
 //! A ClickHouse client first reads a node below `/keeper`, to learn which requests the server
 //! supports. These nodes are virtual here: they aren't in the tree, so other clients never see
 //! them. After reading one, the connection may send all requests of
-//! [`op_code::is_keeper_extension`], and its multi and multiRead requests use ClickHouse's format.
+//! [`roo_proto::op_code::is_keeper_extension`], and its multi and multiRead requests use
+//! ClickHouse's format.
 
 use roo_config::ServerConfig;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Zxid;
 use roo_proto::request::{BadRequest, RequestHeader};
 use roo_proto::stat::Stat;
-use roo_proto::{feed, frame, jute, op_code, pages, reply, restore};
+use roo_proto::{feed, frame, jute, pages, reply, restore};
 use roo_replica::replica::read_path::put_bad_request;
 use roo_state::state::State;
 
@@ -67,19 +68,8 @@ impl ServeContext<'_> {
         conn: &mut Connection,
         header: RequestHeader,
     ) -> Translation {
-        let is_known = match header.op {
-            op_code::MULTI if conn.speaks_keeper => {
-                return Translation::Request(op_code::KEEPER_MULTI);
-            }
-            op_code::MULTI_READ if conn.speaks_keeper => {
-                return Translation::Request(op_code::KEEPER_MULTI_READ);
-            }
-            op_code::KEEPER_MULTI => conn.speaks_restore,
-            op_code::KEEPER_MULTI_READ => false,
-            op => conn.speaks_keeper || !op_code::is_keeper_extension(op),
-        };
-        if is_known {
-            Translation::Request(header.op)
+        if let Some(op) = conn.extensions.translate(header.op) {
+            Translation::Request(op)
         } else if conn.in_flight.is_empty() {
             self.refuse_unknown(conn, header);
             Translation::Answered
@@ -103,11 +93,8 @@ impl ServeContext<'_> {
         let Some(data) = self.virtual_node_data(conn, path) else {
             return;
         };
-        // RooKeeper's own extensions don't change the form of other requests.
-        conn.speaks_keeper |= !path.starts_with(pages::ANNOUNCEMENT);
-        conn.speaks_restore |= path == restore::ANNOUNCEMENT;
-        let (out, zxid) = (&mut conn.output, self.state.last_zxid());
-        out.truncate(at);
+        conn.extensions.on_virtual_node_read(path);
+        let (out, zxid) = (conn.output.replace_reply(at), self.state.last_zxid());
         let mark = reply::begin(out, xid);
         jute::put_buffer(out, Some(&data));
         let stat = Stat {
@@ -137,7 +124,7 @@ impl ServeContext<'_> {
             return self.shared.ensemble.has_extensions().then(Vec::new);
         }
         // The HTTP API and the console need the extensions to make conditional writes atomic.
-        let flags = if conn.stream.is_local() {
+        let flags = if conn.socket.stream().is_local() {
             supported_flags(self.shared, self.config)
         } else {
             offered_flags(self.shared, self.config, self.state)

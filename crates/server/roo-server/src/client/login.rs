@@ -9,15 +9,15 @@ use roo_base::limits;
 use roo_config::auth::{ENSEMBLE, X509};
 use roo_proto::acl::Id;
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::{WallTime, Zxid};
+use roo_proto::ids::Zxid;
 use roo_proto::request::{self, Request, RequestHeader};
 use roo_proto::{jute, reply};
-use roo_sasl::{SaslError, SaslServer, ServerExchange, Step};
+use roo_sasl::{SaslError, Step};
 use roo_telemetry::audit::line::truncate;
 use roo_telemetry::counters::Counters;
 
 use crate::client::admission::longest_wait_ms;
-use crate::client::connection::{Connection, HeldLogin, Phase};
+use crate::client::connection::{Connection, HeldLogin};
 use crate::client::context::ServeContext;
 use crate::client::work_budget;
 use crate::security::auth::{self, EnsembleCheck};
@@ -44,7 +44,7 @@ impl ServeContext<'_> {
             conn.end();
             return;
         };
-        self.work += work_budget::work_of(body.len(), 0, conn.ids.len() * AUTH_WORK);
+        self.work += work_budget::work_of(body.len(), 0, conn.identity.ids().len() * AUTH_WORK);
         let (scheme, settings) = (scheme.as_deref(), &self.config.auth);
         if scheme == Some(ENSEMBLE) && settings.has_scheme(ENSEMBLE) {
             let counters = &self.shared.stats.counters;
@@ -56,7 +56,7 @@ impl ServeContext<'_> {
                     tracing::warn!(peer = %conn.peer, "closed a client that expects another ensemble");
                     // Close without an error code, which would make the client give up instead of
                     // trying its other servers.
-                    conn.phase = Phase::Dead;
+                    conn.kill();
                     return;
                 }
             }
@@ -68,7 +68,8 @@ impl ServeContext<'_> {
             return self.hold_login(slot, conn, None);
         }
         // The TLS handshake has already verified the certificate.
-        let is_verified = scheme == Some(X509) && conn.ids.iter().any(|id| id.scheme == X509);
+        let is_verified =
+            scheme == Some(X509) && conn.identity.ids().iter().any(|id| id.scheme == X509);
         let authenticated = if is_verified {
             Some(Vec::new())
         } else {
@@ -97,11 +98,11 @@ impl ServeContext<'_> {
         &mut self,
         slot: u32,
         conn: &mut Connection,
-        step: Option<Box<Result<Step, SaslError>>>,
+        step: Option<Result<Step, SaslError>>,
     ) {
         let longest = Duration::from_millis(longest_wait_ms(conn));
         let until = self.now.after(login_throttle::DELAY.min(longest));
-        conn.held_login = Some(HeldLogin { until, step });
+        conn.waits.hold_login(HeldLogin { until, step });
         self.delays
             .connections
             .insert((until, slot as usize, conn.generation));
@@ -123,7 +124,7 @@ impl ServeContext<'_> {
 
     /// Adds proven identities to a connection, unless it already has too many.
     fn add_ids(&mut self, slot: u32, conn: &mut Connection, ids: Vec<Id>) -> ErrorCode {
-        let mut all: Vec<Id> = conn.ids.to_vec();
+        let mut all: Vec<Id> = conn.identity.ids().to_vec();
         for id in ids {
             auth::add_id(&mut all, id);
         }
@@ -135,9 +136,9 @@ impl ServeContext<'_> {
             tracing::warn!(peer = %conn.peer, "closed a client with too many identities");
             return ErrorCode::AUTH_FAILED;
         }
-        conn.ids = all.into();
+        conn.identity.on_login(all);
         if let Some(peer) = self.io.clients.get_mut(slot as usize) {
-            peer.set_ids(Arc::clone(&conn.ids));
+            peer.set_ids(Arc::clone(conn.identity.ids()));
         }
         ErrorCode::OK
     }
@@ -164,11 +165,11 @@ impl ServeContext<'_> {
                 self.work += PASSWORD_WORK;
                 let now = self.shared.clock.wall();
                 let step = match held.and_then(|it| it.step) {
-                    Some(step) => *step,
+                    Some(step) => step,
                     None => {
-                        let step = advance_sasl_exchange(server, conn, token, now);
+                        let step = conn.identity.advance_sasl_exchange(server, token, now);
                         if self.is_throttled(conn, &step) {
-                            return self.hold_login(slot, conn, Some(Box::new(step)));
+                            return self.hold_login(slot, conn, Some(step));
                         }
                         step
                     }
@@ -219,23 +220,4 @@ impl ServeContext<'_> {
 /// disk, or overflow the audit log's queue so that other clients' lines are lost.
 fn truncate_for_log(text: &str) -> &str {
     truncate(text, limits::REASON_BYTES)
-}
-
-fn advance_sasl_exchange(
-    server: &Arc<SaslServer>,
-    conn: &mut Connection,
-    token: &[u8],
-    now: WallTime,
-) -> Result<Step, SaslError> {
-    let login = match &mut conn.login {
-        Some(login) => login,
-        none => {
-            let mut random = [0; 32];
-            getrandom::fill(&mut random).map_err(|_| SaslError::NoRandomNumbers)?;
-            let now = Duration::from_millis(now.0.try_into().unwrap_or_default());
-            let exchange = ServerExchange::new(Arc::clone(server), random);
-            none.insert(Box::new(exchange.with_time(now)))
-        }
-    };
-    login.step(token)
 }

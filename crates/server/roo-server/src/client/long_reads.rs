@@ -74,14 +74,15 @@ impl ServeContext<'_> {
                 self.get_children_step(slot, conn, header, request)
             }
             Request::GetData { path, watch } => {
-                let Some(node) = read::find_listable(self.state, &conn.ids, path) else {
+                let Some(node) = read::find_listable(self.state, conn.identity.ids(), path) else {
                     return ReadProgress::NotApplicable;
                 };
                 self.get_data(slot, conn, header, (path, node), *watch);
                 ReadProgress::Done
             }
             Request::GetEphemerals { prefix }
-                if self.state.tree.count_ephemerals_of(conn.session) > limits::LISTING_STEP =>
+                if self.state.tree.count_ephemerals_of(conn.session.id())
+                    > limits::LISTING_STEP =>
             {
                 self.get_ephemerals_step(conn, header, prefix.as_deref())
             }
@@ -147,9 +148,9 @@ impl ServeContext<'_> {
         registration: &mut Registration,
     ) -> ReadProgress {
         let RequestHeader { xid, op } = header;
-        let ids = Arc::clone(&conn.ids);
+        let ids = Arc::clone(conn.identity.ids());
         let reader = Reader {
-            session: conn.session,
+            session: conn.session.id(),
             ids: &ids,
             watcher: WatcherId(slot),
         };
@@ -169,7 +170,7 @@ impl ServeContext<'_> {
         if registration.has_gap {
             report_gap(self.shared, conn, self.now);
         }
-        let zxid = Registration::reply_zxid(self.state, request, conn.last_zxid);
+        let zxid = Registration::reply_zxid(self.state, request, conn.session.last_zxid());
         let code = more.err().unwrap_or(ErrorCode::OK);
         reply::header_only(conn.output(self.buffer_pool), xid, zxid, code);
         self.record_reply(conn, op, xid, zxid, reply::HEADER_SIZE);
@@ -184,7 +185,7 @@ impl ServeContext<'_> {
 
     /// Answers a request for the changes in a subtree. The client asks again for the next part.
     pub(super) fn serve_feed(&mut self, conn: &mut Connection, header: RequestHeader, body: &[u8]) {
-        let (ids, now) = (Arc::clone(&conn.ids), self.shared.clock.wall());
+        let (ids, now) = (Arc::clone(conn.identity.ids()), self.shared.clock.wall());
         let out = conn.output(self.buffer_pool);
         let before = out.len();
         let served = read::serve_feed(self.state, &ids, header.xid, body, now, out);
@@ -204,7 +205,7 @@ impl ServeContext<'_> {
         prefix: Option<&str>,
     ) -> ReadProgress {
         let (state, unfinished) = (self.state, conn.budget.search.take());
-        let begin = || Box::new(EphemeralSearch::new(state, conn.session));
+        let begin = || Box::new(EphemeralSearch::new(state, conn.session.id()));
         let mut search = unfinished.unwrap_or_else(begin);
         self.work += limits::LISTING_STEP * WORK_PER_CHILD;
         if search.collect(state, prefix, limits::LISTING_STEP) {
@@ -233,7 +234,7 @@ impl ServeContext<'_> {
     ) -> ReadProgress {
         let mut unfinished = conn.budget.listing.take();
         let state = self.state;
-        let Some(node) = read::find_listable(state, &conn.ids, request.path) else {
+        let Some(node) = read::find_listable(state, conn.identity.ids(), request.path) else {
             return ReadProgress::NotApplicable;
         };
         let content = CacheKey::children(state, self.shared.state.generation(), node);
@@ -271,9 +272,9 @@ impl ServeContext<'_> {
         let shared = names
             .clone()
             .filter(|names| conn.should_share_body(names.bytes()));
-        let ids = Arc::clone(&conn.ids);
+        let ids = Arc::clone(conn.identity.ids());
         let reader = Reader {
-            session: conn.session,
+            session: conn.session.id(),
             ids: &ids,
             watcher: WatcherId(slot),
         };
@@ -298,7 +299,7 @@ impl ServeContext<'_> {
         self.work += self.state.tree.num_children(node) as usize * WORK_PER_CHILD;
         let bytes = Some(Listing::size(self.state, node)).filter(|it| *it < MAX_LIST_BYTES)?;
         // ClickHouse's wire format rewrites the reply, which takes copies.
-        let copies = if conn.dialect.is_some() { 4 } else { 1 };
+        let copies = if conn.dialect().is_some() { 4 } else { 1 };
         conn.budget.list_permit = Some(self.shared.memory.admit_list(copies * bytes)?);
         Some(Box::new(Listing::with_capacity(self.state, node, bytes)))
     }
@@ -320,7 +321,7 @@ impl ServeContext<'_> {
         (path, node): (&str, NodeId),
         watch: bool,
     ) {
-        let (state, at) = (self.state, conn.output.len());
+        let (state, at) = (self.state, conn.output.end());
         let zxid = state.last_zxid();
         if watch && !self.io.watches.add(WatcherId(slot), path, Modes::DATA) {
             let out = conn.output(self.buffer_pool);
@@ -364,16 +365,12 @@ impl ServeContext<'_> {
         at: usize,
         shared: Option<Arc<SharedBody>>,
     ) {
-        let header_at = at + frame::LENGTH_SIZE;
-        let mut size = conn.output.len() - header_at;
+        let mut size = conn.output.end() - (at + frame::LENGTH_SIZE);
         if let Some(body) = shared {
             size += body.bytes().len();
-            let length = i32::try_from(size).unwrap_or(i32::MAX);
-            conn.output[at..header_at].copy_from_slice(&length.to_be_bytes());
-            conn.shared_output
-                .push(header_at + reply::HEADER_SIZE, body);
+            conn.output.insert_body(at, size, body);
         }
-        self.work += work_budget::work_of(path.len(), size, conn.ids.len());
+        self.work += work_budget::work_of(path.len(), size, conn.identity.ids().len());
         self.record_reply(conn, header.op, header.xid, self.state.last_zxid(), size);
     }
 }

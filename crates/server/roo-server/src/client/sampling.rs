@@ -19,10 +19,10 @@ impl ServeContext<'_> {
         header: RequestHeader,
         body: &[u8],
     ) -> Progress {
-        let before = conn.unsent();
+        let before = conn.output.unsent();
         let progress = self.read(slot, conn, header, body);
         if progress == Progress::Done {
-            let reply_bytes = conn.unsent().saturating_sub(before);
+            let reply_bytes = conn.output.unsent().saturating_sub(before);
             self.sample(conn, header.op, body, reply_bytes);
         }
         progress
@@ -47,14 +47,14 @@ impl ServeContext<'_> {
             load.reads = 1.0;
         }
         self.io.sampler.samples.offer(load.times(scale), |random| {
-            let mut chosen = source(conn.session, "");
+            let mut chosen = source(conn.session.id(), "");
             let mut count = 0.0;
             // A request with several paths is attributed to a random one of them (reservoir
             // sampling), which is unbiased.
             each_target(op, body, self.config.max_record_bytes(), &mut |path| {
                 count += 1.0;
                 if random.f64() * count <= 1.0 {
-                    chosen = source(conn.session, path);
+                    chosen = source(conn.session.id(), path);
                 }
             });
             chosen

@@ -9,7 +9,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use roo_proto::connect::ConnectRequest;
@@ -20,7 +19,6 @@ use roo_proto::ids::Zxid;
 use roo_proto::request::{self, BadRequest, Request, RequestHeader};
 use roo_proto::{op_code, reply};
 use roo_replica::event::{Connect, Event, OrderedRequest};
-use roo_replica::read_index::ReadIndexState;
 use roo_replica::replica::read_path::put_bad_request;
 use roo_replica::routing::Route;
 use roo_state::read::{self, Reader};
@@ -43,7 +41,6 @@ use crate::client::transport::{self, Transport};
 use crate::client::work_budget;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::{ConnectionKey, NO_SESSION};
-use crate::shared::large_writes::Ticket;
 
 /// Work of a light turn, in units of about 10 ns: a few dozen small requests.
 const LIGHT_WORK: usize = 2_000;
@@ -68,28 +65,28 @@ impl ServeContext<'_> {
 
     /// Serves as many complete packets as possible now, and returns their length in bytes.
     pub(crate) fn serve(&mut self, slot: u32, conn: &mut Connection, bytes: &[u8]) -> usize {
-        conn.resume();
-        let was_held = std::mem::take(&mut conn.is_held_by_global_limit);
+        conn.waits.resume();
+        let was_held = conn.waits.leave_global_limit();
         let (waited_ms, replies) = (conn.waited_ms(self.now), self.tally.replies.count);
         let (mut at, mut old_lease) = (0, None);
-        let was_admitted = conn.write_ticket.as_ref().is_some_and(Ticket::is_admitted);
-        if conn.phase == Phase::Serving && !bytes.is_empty() {
+        let was_admitted = conn.waits.tickets.is_write_admitted() == Some(true);
+        if conn.phase() == Phase::Serving && !bytes.is_empty() {
             old_lease = self.check_lease(conn);
             self.io.touch(slot, self.now);
         }
         let max_work = self.work + self.full_turn.unwrap_or(0).max(LIGHT_WORK);
         while let Some(rest) = bytes.get(at..) {
             if self.work > max_work && !rest.is_empty() {
-                conn.paused = true;
+                conn.waits.pause();
                 conn.budget.is_exhausted = true;
                 break;
             }
-            if !matches!(conn.phase, Phase::AwaitHandshake | Phase::Serving) {
-                conn.paused = true;
+            if !matches!(conn.phase(), Phase::AwaitHandshake | Phase::Serving) {
+                conn.waits.pause();
                 break;
             }
-            if conn.phase == Phase::AwaitHandshake
-                && !conn.stream.is_local()
+            if conn.phase() == Phase::AwaitHandshake
+                && !conn.socket.stream().is_local()
                 && let Some(first) = rest.first_chunk::<4>()
                 && let Some(word) = FourLetterWord::recognise(*first)
             {
@@ -110,7 +107,7 @@ impl ServeContext<'_> {
                     break;
                 }
             };
-            if conn.phase == Phase::AwaitHandshake {
+            if conn.phase() == Phase::AwaitHandshake {
                 let Some(length) = self.handle_first_packet(slot, conn, packet, rest) else {
                     break;
                 };
@@ -123,20 +120,18 @@ impl ServeContext<'_> {
             }
             let end = at + frame::LENGTH_SIZE + packet.len();
             if self.handle_packet(slot, conn, packet, end) == Progress::Pending {
-                conn.paused = true;
+                conn.waits.pause();
                 break;
             }
             at = end;
-            if conn.write_ticket.is_some() || conn.input_ticket.is_some() {
-                (conn.write_ticket, conn.input_ticket) = (None, None);
-            }
+            conn.waits.tickets.release();
         }
         if was_admitted && at == 0 {
             // Something else holds the write back, so it must not keep others waiting.
-            conn.write_ticket = None;
+            conn.waits.tickets.release_write();
         }
-        self.count_held(was_held, conn.is_held_by_global_limit);
-        conn.read_index.consume(at);
+        self.count_held(was_held, conn.waits.is_held_by_global_limit());
+        conn.waits.on_served(at);
         self.record_wait_latency(waited_ms, replies);
         at
     }
@@ -146,7 +141,7 @@ impl ServeContext<'_> {
         /// The size limit for a handshake. A real one has 45 bytes. Connections that never finish a
         /// long one must not take the memory of clients with a session.
         const MAX_HANDSHAKE_BYTES: usize = 4096;
-        if conn.phase == Phase::AwaitHandshake {
+        if conn.phase() == Phase::AwaitHandshake {
             MAX_HANDSHAKE_BYTES.min(self.config.jute_max_buffer)
         } else {
             self.config.jute_max_buffer
@@ -155,7 +150,7 @@ impl ServeContext<'_> {
 
     fn refuse_length(&self, conn: &mut Connection, length: i32, bytes: &[u8]) {
         Counters::inc(&self.shared.stats.counters.jute_max_buffer);
-        if conn.phase == Phase::Serving {
+        if conn.phase() == Phase::Serving {
             // Warn the operator: the client only sees a lost connection, and will probably retry.
             let limit = self.config.jute_max_buffer;
             tracing::warn!(
@@ -204,7 +199,7 @@ impl ServeContext<'_> {
             word,
             argument,
         };
-        conn.phase = Phase::AwaitAnswer;
+        conn.await_answer();
         // Counted here and not at the end of the round, because the answer may show or reset these
         // counters.
         conn.stats.received.fetch_add(1, Ordering::Relaxed);
@@ -239,7 +234,7 @@ impl ServeContext<'_> {
         let (version, fields) = fields.split_at_checked(4)?;
         let fields = fields.get(selection.flag_bytes()..)?;
         let dialect = Dialect::new(selection, self.config.jute_max_buffer);
-        conn.dialect = Some(Box::new(dialect));
+        conn.use_dialect(dialect);
         self.handshake(slot, conn, &[version, fields].concat());
         if bytes.len() > length {
             // ClickHouse sends nothing more before the response, so further bytes are an error.
@@ -274,15 +269,13 @@ impl ServeContext<'_> {
             .timeout_ms
             .max(self.config.min_session_timeout_ms)
             .min(self.config.max_session_timeout_ms);
-        conn.open_session_timeout = Some(Duration::from_millis(timeout_ms.unsigned_abs().into()));
-        conn.phase = Phase::AwaitAnswer;
-        conn.last_zxid = connect.last_zxid_seen;
-        conn.is_resumed = is_reconnect;
+        conn.session.on_requested(&connect, timeout_ms);
+        conn.await_answer();
         // With TLS, the client's certificate has proved who it is.
-        if !matches!(conn.transport, Transport::Plain)
+        if !matches!(conn.socket.transport(), Transport::Plain)
             && let Some(client) = self.io.clients.get_mut(slot as usize)
         {
-            client.set_ids(Arc::clone(&conn.ids));
+            client.set_ids(Arc::clone(conn.identity.ids()));
         }
         self.record_in_flight(conn, op_code::CREATE_SESSION, 0, 0, 0);
         // A copy of a running member never gets newer data, so it doesn't offer read-only mode.
@@ -330,9 +323,9 @@ impl ServeContext<'_> {
     ) {
         conn.budget.bytes_in_flight += bytes;
         if let Some(traces) = &self.shared.traces {
-            traces.begin(conn.session, xid, op);
+            traces.begin(conn.session.id(), xid, op);
         }
-        let arrived = conn.throttled_since.unwrap_or(self.now);
+        let arrived = conn.waits.throttled_since().unwrap_or(self.now);
         let stalled_us = self.now.millis_since(arrived) * 1000;
         conn.in_flight.push_back(Pending {
             op,
@@ -350,16 +343,14 @@ impl ServeContext<'_> {
     /// Ends the connection and returns false if its certificate was revoked since the TLS handshake.
     #[cold]
     fn check_certificate(&self, conn: &mut Connection) -> bool {
-        let (trust, login) = (
-            self.config.pki.trust.as_deref(),
-            conn.certificate_login.as_deref(),
-        );
-        conn.needs_certificate_check =
-            crate::shared::credentials::is_refused(self.shared, trust, login, self.state);
-        if conn.needs_certificate_check {
+        let trust = self.config.pki.trust.as_deref();
+        let login = conn.identity.certificate_login().map(Arc::as_ref);
+        if crate::shared::credentials::is_refused(self.shared, trust, login, self.state) {
             conn.end();
+            return false;
         }
-        !conn.needs_certificate_check
+        conn.identity.confirm_certificate();
+        true
     }
 
     /// Serves one packet of a session. `end` is the packet's end in the input.
@@ -374,13 +365,14 @@ impl ServeContext<'_> {
             conn.end();
             return Progress::Done;
         };
-        if conn.needs_certificate_check && !self.check_certificate(conn) {
+        if conn.identity.needs_certificate_check() && !self.check_certificate(conn) {
             return Progress::Done;
         }
         if matches!(header.op, op_code::AUTH | op_code::SASL) {
             return self.handle_login_packet(slot, conn, header, body);
         }
-        if !access::is_request_allowed(self.config, &conn.ids, header.op, conn.has_token)
+        let (ids, has_token) = (conn.identity.ids(), conn.identity.has_token());
+        if !access::is_request_allowed(self.config, ids, header.op, has_token)
             && !is_token_login(header.op, body)
         {
             self.reject_unauthenticated(conn, header);
@@ -399,16 +391,15 @@ impl ServeContext<'_> {
         if self.must_wait(conn) {
             return Progress::Pending;
         }
-        if conn.speaks_keeper || header.op >= op_code::FIRST_EXTENSION {
+        if conn.extensions.may_affect(header.op) {
             match self.translate(conn, header) {
                 Translation::Request(op) => header.op = op,
                 Translation::Answered => return Progress::Done,
                 Translation::Later => return Progress::Pending,
             }
         }
-        let route = self
-            .router
-            .route(header.op, conn.in_flight.len(), conn.read_index, end);
+        let (in_flight, read_index) = (conn.in_flight.len(), conn.waits.read_index());
+        let route = self.router.route(header.op, in_flight, read_index, end);
         if self.awaits_route(route, slot, conn, header.op, body) {
             return Progress::Pending;
         }
@@ -416,7 +407,7 @@ impl ServeContext<'_> {
             match self.apply_tenant_limits(tenants, slot, conn, header, body) {
                 Admission::Admitted => {}
                 Admission::Delayed => {
-                    conn.write_ticket = None;
+                    conn.waits.tickets.release_write();
                     return Progress::Pending;
                 }
                 Admission::Rejected => return Progress::Done,
@@ -478,14 +469,11 @@ impl ServeContext<'_> {
         header: RequestHeader,
         body: &[u8],
     ) -> Progress {
-        let is_held = conn
-            .held_login
-            .as_ref()
-            .is_some_and(|it| self.now < it.until);
-        if is_held {
+        let held_until = conn.waits.login_held_until();
+        if held_until.is_some_and(|until| self.now < until) {
             return Progress::Pending;
         }
-        let held = conn.held_login.take();
+        let held = conn.waits.take_held_login();
         if held.is_none() {
             if self.has_slow_reader(conn) {
                 return Progress::Pending;
@@ -499,7 +487,7 @@ impl ServeContext<'_> {
         } else {
             self.sasl(slot, conn, header, body, held);
         }
-        if conn.held_login.is_some() {
+        if conn.waits.login_held_until().is_some() {
             Progress::Pending
         } else {
             Progress::Done
@@ -516,9 +504,7 @@ impl ServeContext<'_> {
     }
 
     fn await_read_index(&mut self, slot: u32, conn: &mut Connection) {
-        if !conn.read_index.is_waiting() {
-            conn.read_index = ReadIndexState::Waiting;
-            conn.read_index_since = self.now;
+        if conn.waits.await_read_index(self.now) {
             self.read_indexes.add_waiter(self.key(slot, conn).conn());
         }
     }
@@ -554,7 +540,7 @@ impl ServeContext<'_> {
                 ReadProgress::Done => return Progress::Done,
             }
         }
-        let (session, ids) = (conn.session, Arc::clone(&conn.ids));
+        let (session, ids) = (conn.session.id(), Arc::clone(conn.identity.ids()));
         let out = conn.output(self.buffer_pool);
         let before = out.len();
         let mut zxid = self.state.last_zxid();
@@ -600,7 +586,7 @@ impl ServeContext<'_> {
                 }
             }
         }
-        let size = (conn.output.len().saturating_sub(before)).saturating_sub(frame::LENGTH_SIZE);
+        let size = (conn.output.end().saturating_sub(before)).saturating_sub(frame::LENGTH_SIZE);
         self.work += work_budget::work_of(body.len(), size, ids.len());
         self.record_reply(conn, op, xid, zxid, size);
         Progress::Done
@@ -613,8 +599,8 @@ impl ServeContext<'_> {
             && audit.is_audited(op)
         {
             let audited = conn.audited_request(op, Bytes::copy_from_slice(body));
-            let reply = conn.output.get(at + frame::LENGTH_SIZE..);
-            let answer = AuditedReply::Reply(reply.unwrap_or_default());
+            let reply = conn.output.written_since(at + frame::LENGTH_SIZE);
+            let answer = AuditedReply::Reply(reply);
             let max_field_bytes = self.config.max_record_bytes();
             audit.log_requests(max_field_bytes, [(&audited, answer)].into_iter());
         }
@@ -681,11 +667,11 @@ impl ServeContext<'_> {
         self.record_in_flight(conn, op, xid, body.len(), large);
         self.sample(conn, op, body, 0);
         self.work += work_budget::work_of(body.len(), 0, 0);
-        let arrived = conn.throttled_since.take().unwrap_or(self.now);
+        let arrived = conn.waits.leave_throttle().unwrap_or(self.now);
         let stalled_ms = self.now.millis_since(arrived);
         self.stall_times.add(stalled_ms);
         self.tally.writes += u64::from(op_code::is_write(op));
-        let body = match conn.write_ticket.take() {
+        let body = match conn.waits.tickets.take_write() {
             Some(ticket) => ticket.attach(body),
             None => self.chunk_pool.copy(body),
         };
@@ -695,16 +681,16 @@ impl ServeContext<'_> {
         self.events
             .push(Input::Event(Event::Requested(OrderedRequest {
                 conn: self.key(slot, conn).conn(),
-                session: conn.session,
+                session: conn.session.id(),
                 xid,
                 op,
                 body,
-                ids: Arc::clone(&conn.ids),
+                ids: Arc::clone(conn.identity.ids()),
                 arrived,
             })));
         if op == op_code::CLOSE_SESSION {
-            conn.phase = Phase::AwaitAnswer;
-            conn.open_session_timeout = None;
+            conn.await_answer();
+            conn.session.on_closed();
         }
     }
 

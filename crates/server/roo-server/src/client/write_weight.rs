@@ -92,29 +92,24 @@ impl ServeContext<'_> {
         op: i32,
         body: &[u8],
     ) -> bool {
-        if let Some(ticket) = &conn.write_ticket {
-            return !ticket.is_admitted();
+        if let Some(is_admitted) = conn.waits.tickets.is_write_admitted() {
+            return !is_admitted;
         }
         let weight = weight(
             self.state,
             op,
             body,
-            &conn.ids,
+            conn.identity.ids(),
             self.config.max_record_bytes(),
         );
         if weight <= MAX_LIGHT_WEIGHT {
             return false;
         }
         let (clients, wake) = (&self.shared.clients, self.waker(slot));
-        let must_wait = !conn
-            .write_ticket
-            .insert(clients.large_writes.enter(weight, wake))
-            .is_admitted();
+        let ticket = clients.large_writes.enter(weight, wake);
+        let must_wait = conn.waits.tickets.queue_write(ticket);
         if must_wait {
             Counters::inc(&self.shared.stats.counters.large_writes);
-            if let Some((ticket, _)) = &mut conn.input_ticket {
-                ticket.mark_blocked();
-            }
         }
         must_wait
     }

@@ -18,7 +18,7 @@ use rustix::process::{Resource, getrlimit};
 use thiserror::Error;
 
 use super::{ACCEPT_RETRY_DELAY, Sockets, slot_of, tls};
-use crate::client::connection::{Connection, Phase};
+use crate::client::connection::{Connection, Phase, Socket};
 use crate::client::stream::Stream;
 use crate::client::transport::Transport;
 use crate::security::auth;
@@ -188,10 +188,7 @@ impl Sockets {
         for slot in arrivals.ready {
             // The slot may have been reused by now. A spurious wake-up is harmless.
             if let Some(conn) = self.connections.get_mut(slot) {
-                conn.readable = true;
-                if let Stream::Local(end) = &conn.stream {
-                    conn.hung_up |= end.is_client_closed();
-                }
+                conn.socket.on_wake();
             }
             self.enqueue(slot);
         }
@@ -268,8 +265,7 @@ impl Sockets {
             self.release_address(peer.ip());
             return;
         }
-        // A local client that closed its end before the registration has caused no event.
-        let hung_up = matches!(&stream, Stream::Local(end) if end.is_client_closed());
+        let socket = Socket::new(stream, transport);
         let stats = Arc::new(stats);
         let key = ConnectionKey {
             io: self.index,
@@ -281,15 +277,7 @@ impl Sockets {
             .connections
             .lock()
             .insert(key.conn().0, Arc::clone(&stats));
-        let mut new = Connection::new(
-            stream,
-            transport,
-            peer,
-            self.generation,
-            Arc::clone(&ids),
-            stats,
-        );
-        new.hung_up = hung_up;
+        let new = Connection::new(socket, peer, self.generation, Arc::clone(&ids), stats);
         entry.insert(new);
         let mut io_shared = self.shared.clients.io[self.index].shared.lock();
         while io_shared.clients.len() <= slot {
@@ -335,9 +323,9 @@ impl Sockets {
             self.sessionless.pop_front();
             if let Some(conn) = self.connections.get_mut(slot)
                 && conn.generation == generation
-                && conn.phase == Phase::AwaitHandshake
+                && conn.phase() == Phase::AwaitHandshake
             {
-                conn.readable = true;
+                conn.socket.assume_readable();
                 self.overdue.push((slot, generation));
                 self.enqueue(slot);
             }
@@ -349,15 +337,15 @@ impl Sockets {
         self.overdue.retain(|(slot, generation)| {
             let conn = connections.get_mut(*slot);
             let Some(conn) = conn.filter(|conn| {
-                conn.generation == *generation && conn.phase == Phase::AwaitHandshake
+                conn.generation == *generation && conn.phase() == Phase::AwaitHandshake
             }) else {
                 return false;
             };
-            if !conn.readable {
+            if !conn.socket.is_readable() {
                 Counters::inc(&counters.sessionless_connections_expired);
-                conn.phase = Phase::Dead;
+                conn.kill();
             }
-            conn.readable
+            conn.socket.is_readable()
         });
     }
 }

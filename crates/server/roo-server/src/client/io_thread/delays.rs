@@ -27,10 +27,10 @@ impl Sockets {
         let had_limits = !self.tenants.is_empty();
         registry.update(&mut self.tenants, shared, state, (self.index, io_shared));
         if had_limits && self.tenants.is_empty() {
-            // Without limits, nothing else resets these fields. `resume_delayed` still wakes the
+            // Without limits, nothing else ends the delays. `resume_delayed` still wakes the
             // connections at their scheduled time.
             for (_, conn) in &mut self.connections {
-                (conn.delayed_until, conn.is_over_limit) = (None, false);
+                conn.waits.rate_limit.end_delay();
             }
         }
     }

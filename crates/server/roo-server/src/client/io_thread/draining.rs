@@ -82,15 +82,15 @@ impl Sockets {
         }
         let mut ended = Vec::new();
         for (slot, conn) in &mut self.connections {
-            match conn.phase {
+            match conn.phase() {
                 Phase::Flushing | Phase::Dead => {}
                 // The answer to a four-letter word closes its connection.
-                Phase::AwaitAnswer if conn.session == NO_SESSION => {}
+                Phase::AwaitAnswer if conn.session.id() == NO_SESSION => {}
                 _ if conn.in_flight.is_empty() => {
                     conn.end();
                     ended.push(slot);
                 }
-                _ => conn.phase = Phase::AwaitAnswer,
+                _ => conn.await_answer(),
             }
         }
         for slot in ended {
@@ -103,10 +103,10 @@ impl Sockets {
 
     /// Keeps the stream of a closed connection open, if the server is stopping.
     pub(super) fn linger(&mut self, conn: Connection) {
-        if let Some(drain) = self.drain.as_mut().filter(|_| !conn.at_eof) {
+        if let Some(drain) = self.drain.as_mut().filter(|_| !conn.socket.is_at_eof()) {
             drain.idle_deadline = self.shared.clock.now().after(IDLE_LINGER);
             drain.lingering.push(LingeringStream {
-                stream: conn.stream,
+                stream: conn.socket.into_stream(),
                 is_idle: drain.rounds <= 1,
             });
         }

@@ -88,12 +88,12 @@ impl Sockets {
         let mut usages = Vec::new();
         for (slot, conn) in &self.connections {
             let watches = io_shared.watches.bytes_of(WatcherId(slot_of(slot)));
-            let bytes = conn.budget.accounted_bytes + conn.shared_output.unsent() + watches;
-            if conn.phase == Phase::Dead {
+            let bytes = conn.budget.accounted_bytes + conn.output.unsent_shared() + watches;
+            if conn.phase() == Phase::Dead {
                 // Its memory is about to be freed.
                 excess = excess.saturating_sub(bytes);
             } else {
-                let has_login = conn.ids.iter().any(|id| id.scheme != "ip");
+                let has_login = conn.identity.ids().iter().any(|id| id.scheme != "ip");
                 usages.push(Usage {
                     slot,
                     address: conn.peer.ip(),
@@ -111,7 +111,7 @@ impl Sockets {
             if let Some(conn) = self.connections.get_mut(slot) {
                 // Shared output is only freed with the last connection that waits for it.
                 let (own, before) = (
-                    bytes - conn.shared_output.unsent(),
+                    bytes - conn.output.unsent_shared(),
                     self.cache.excess_bytes(),
                 );
                 conn.abort();

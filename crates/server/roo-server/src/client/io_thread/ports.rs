@@ -101,9 +101,9 @@ impl Sockets {
         let is_unified = self.config.client_tls.port_unification;
         let mut ended = Vec::new();
         for (slot, conn) in &mut self.connections {
-            let has_tls = matches!(conn.transport, Transport::Tls(_));
+            let has_tls = matches!(conn.socket.transport(), Transport::Tls(_));
             let may_be_from_port = match port {
-                Port::Client => !conn.stream.is_local() && (!has_tls || is_unified),
+                Port::Client => !conn.socket.stream().is_local() && (!has_tls || is_unified),
                 Port::Secure => has_tls,
             };
             if may_be_from_port {

@@ -57,7 +57,7 @@ impl Sockets {
         let connections = &mut self.connections;
         let request = self.read_indexes.next_request(|conn| {
             if let Some(conn) = find(connections, ConnectionKey::of(conn)) {
-                conn.read_index.request(conn.input.len());
+                conn.waits.on_read_index_requested(conn.input.len());
             }
         });
         if let Some(request) = request {
@@ -75,7 +75,7 @@ impl Sockets {
             let Some(conn) = find(&mut self.connections, key) else {
                 continue;
             };
-            conn.read_index.confirm();
+            conn.waits.on_read_index_confirmed();
             self.scheduler.wake(key.slot as usize);
         }
     }

@@ -98,7 +98,7 @@ impl<'a> ReplyCounter<'a> {
         conn.budget.bytes_in_flight -= pending.bytes;
         conn.stats.outstanding.fetch_sub(1, Ordering::Relaxed);
         if let Some(traces) = &self.shared.traces {
-            traces.finish(conn.session, pending.xid);
+            traces.finish(conn.session.id(), pending.xid);
         }
         let latency = self.now.millis_since(pending.arrived);
         let is_write = op_code::is_write(pending.op);
@@ -118,7 +118,7 @@ impl<'a> ReplyCounter<'a> {
         if latency >= self.slow_ms && self.slow_ms > 0 {
             self.slow = Some(SlowRequest {
                 client: conn.peer,
-                session: conn.session,
+                session: conn.session.id(),
                 op: pending.op,
                 path: String::new(),
                 total_ms: latency,

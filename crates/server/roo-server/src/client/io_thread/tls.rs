@@ -13,7 +13,7 @@ use roo_telemetry::counters::Counters;
 use roo_tls::Lifetime;
 use rustls::CertificateError;
 
-use crate::client::connection::{Connection, Phase};
+use crate::client::connection::Connection;
 use crate::client::stream::Stream;
 use crate::client::transport::{self, Protocol, TlsFailure, Transport};
 use crate::security::acceptor::TlsAcceptor;
@@ -30,42 +30,42 @@ pub(super) fn read(
     let Some(acceptor) = &shared.clients.tls else {
         return conn.read(buffer);
     };
-    if matches!(conn.transport, Transport::Undetermined) {
-        match detect_transport(acceptor, &shared.stats.counters, &conn.stream) {
+    if matches!(conn.socket.transport(), Transport::Undetermined) {
+        match detect_transport(acceptor, &shared.stats.counters, conn.socket.stream()) {
             Ok(Some(transport)) => {
                 if matches!(transport, Transport::Plain) {
                     count_plaintext(&shared.stats.counters, conn.peer);
                 } else {
                     conn.stats.is_secure.store(true, Ordering::Relaxed);
                 }
-                conn.transport = transport;
+                conn.socket.on_transport_detected(transport);
             }
-            Ok(None) => conn.readable = false,
+            Ok(None) => conn.socket.stop_reading(),
             Err(why) => {
                 tracing::debug!(peer = %conn.peer, why, "cannot serve a client");
                 mark_dead(conn);
             }
         }
     }
-    let Transport::Tls(tls) = &mut conn.transport else {
+    let Some(result) = conn.socket.read_tls(buffer) else {
         return if conn.wants_read() {
             conn.read(buffer)
         } else {
             0
         };
     };
-    let received = match tls.receive(&mut conn.stream, conn.hung_up, buffer) {
+    let received = match result {
         Ok(received) => received,
         Err(failure) => {
-            let is_handshaking = conn.transport.is_handshaking();
+            let is_handshaking = conn.socket.transport().is_handshaking();
             handle_tls_failure(shared, acceptor, conn, &failure, is_handshaking, now);
             return 0;
         }
     };
-    conn.readable = received.has_more;
-    conn.at_eof = received.at_eof;
-    if received.has_completed_handshake {
-        let ids = acceptor.identify(conn.peer.ip(), &conn.ids, tls.certificates());
+    if received.has_completed_handshake
+        && let Some(tls) = conn.socket.tls_mut()
+    {
+        let ids = acceptor.identify(conn.peer.ip(), conn.identity.ids(), tls.certificates());
         let admit = |mut ids| {
             Ok((
                 credentials::admit(shared, tls.certificates(), Some(id.0), &mut ids)?,
@@ -73,10 +73,7 @@ pub(super) fn read(
             ))
         };
         match ids.map_err(|why| why.to_string()).and_then(admit) {
-            Ok((login, ids)) => {
-                conn.needs_certificate_check = login.is_some();
-                (conn.certificate_login, conn.ids) = (login, ids.into());
-            }
+            Ok((login, ids)) => conn.identity.on_tls_handshake(ids, login),
             Err(why) => {
                 Counters::inc(&shared.stats.counters.auth_failed_count);
                 log_refusal(shared, acceptor, conn, &why, now);
@@ -154,7 +151,7 @@ fn handle_tls_failure(
 
 /// Tells the operator why a client was refused.
 fn log_refusal(shared: &Shared, acceptor: &TlsAcceptor, conn: &Connection, why: &str, now: Time) {
-    let certificate = roo_tls::take_refused_client().or_else(|| match &conn.transport {
+    let certificate = roo_tls::take_refused_client().or_else(|| match conn.socket.transport() {
         Transport::Tls(tls) => Lifetime::of(tls.certificates().first()?),
         Transport::Plain | Transport::Undetermined => None,
     });
@@ -167,6 +164,6 @@ fn log_refusal(shared: &Shared, acceptor: &TlsAcceptor, conn: &Connection, why: 
 }
 
 const fn mark_dead(conn: &mut Connection) {
-    conn.readable = false;
-    conn.phase = Phase::Dead;
+    conn.socket.stop_reading();
+    conn.kill();
 }

@@ -20,6 +20,7 @@ use roo_telemetry::stats::histogram::ValueBatcher;
 use super::{Sockets, publish_round_stats, slot_of, tls};
 use crate::client::connection::{Connection, Phase};
 use crate::client::context::{RoundTally, ServeContext};
+use crate::client::dialect::Dialect;
 use crate::client::scheduler::Scheduler;
 use crate::client::transport::Transport;
 use crate::client::work_budget;
@@ -47,12 +48,11 @@ impl Sockets {
             let Some(buffer) = self.arena.get_mut(offset..end).filter(|it| !it.is_empty()) else {
                 continue;
             };
-            let dialect = conn.dialect.as_ref();
-            if dialect.is_some_and(|dialect| dialect.has_block()) {
+            if conn.dialect().is_some_and(Dialect::has_block) {
                 conn.translate(&[]);
                 continue;
             }
-            let n = match conn.transport {
+            let n = match conn.socket.transport() {
                 Transport::Plain => conn.read(buffer),
                 Transport::Undetermined | Transport::Tls(_) => {
                     let key = ConnectionKey {
@@ -63,7 +63,7 @@ impl Sockets {
                     tls::read(&self.shared, key.conn(), conn, buffer, now)
                 }
             };
-            if conn.dialect.is_some() {
+            if conn.dialect().is_some() {
                 conn.translate(buffer.get(..n).unwrap_or_default());
                 Counters::add(&self.shared.stats.counters.bytes_received_count, n);
             } else if n > 0 {
@@ -172,7 +172,7 @@ impl Sockets {
             let Some(conn) = self.connections.get_mut(slot) else {
                 continue;
             };
-            let unsent = conn.unsent();
+            let unsent = conn.output.unsent();
             let mut may_send = std::mem::take(&mut conn.budget.had_full_turn)
                 || unsent <= limits::LIGHT_OUTPUT_BYTES;
             if !may_send && self.scheduler.unused_budget().is_some() {
@@ -184,43 +184,43 @@ impl Sockets {
             let memory = conn.memory();
             let counted = std::mem::replace(&mut conn.budget.accounted_bytes, memory);
             self.buffer_bytes = self.buffer_bytes - counted + memory;
-            let is_open = conn.phase != Phase::Dead;
+            let is_open = conn.phase() != Phase::Dead;
             let list_bytes = conn
                 .budget
                 .list_permit
                 .as_ref()
                 .map_or(0, ListPermit::bytes);
-            if is_open && conn.unsent() > self.config.memory.unread_output + list_bytes {
+            if is_open && conn.output.unsent() > self.config.memory.unread_output + list_bytes {
                 Counters::inc(&self.shared.stats.counters.connection_write_queue_max);
                 tracing::warn!(peer = %conn.peer, session = %conn.session, "closed a client: its unread replies and events exceed their share of memoryLimitBytes");
-                conn.phase = Phase::Dead;
+                conn.kill();
             }
             let has_slow_reader = conn.has_slow_reader(self.config.memory.unread_replies);
             if !has_slow_reader && conn.budget.listing.is_none() {
                 conn.budget.list_permit = None;
             }
-            let is_blocked = conn.throttled_since.is_some()
-                || conn.awaiting_lease_since.is_some()
-                || conn.write_ticket.is_some()
-                || conn.awaits_input_memory
-                || conn.delayed_until.is_some()
-                || conn.held_login.is_some()
-                || conn.read_index.is_waiting();
             let is_deferred = conn.budget.is_exhausted || conn.budget.is_sending;
             let mut should_requeue = conn.wants_read();
             if is_deferred {
                 self.scheduler.defer(slot);
-            } else if conn.paused && conn.in_flight.is_empty() && !has_slow_reader && !is_blocked {
+            } else if conn.waits.is_paused_without_wake_up()
+                && conn.in_flight.is_empty()
+                && !has_slow_reader
+            {
                 // The replies it waited for are sent, so the remaining packets can be served.
-                conn.paused = false;
+                conn.waits.resume();
                 should_requeue = true;
             }
             // After the end of the input, requests already received are still served, and
             // four-letter words answered.
-            if conn.at_eof && !conn.paused && !is_deferred && conn.phase != Phase::AwaitAnswer {
-                conn.phase = Phase::Dead;
+            if conn.socket.is_at_eof()
+                && !conn.waits.is_paused()
+                && !is_deferred
+                && conn.phase() != Phase::AwaitAnswer
+            {
+                conn.kill();
             }
-            if conn.phase == Phase::Dead {
+            if conn.phase() == Phase::Dead {
                 self.drop_in_steps(slot);
             } else if should_requeue {
                 self.enqueue(slot);
@@ -241,9 +241,9 @@ fn first_turn(
     received: &[u8],
 ) {
     if conn.budget.is_exhausted {
-        conn.input.extend_from_slice(received);
+        conn.input.push(received);
         // Pings that are queued after a deferred request must still keep the session alive.
-        if conn.readable && conn.phase == Phase::Serving {
+        if conn.socket.is_readable() && conn.phase() == Phase::Serving {
             context.io.touch(slot_of(slot), context.now);
         }
         return;
@@ -252,7 +252,7 @@ fn first_turn(
     // This turn isn't charged for a large backlog of output, so it doesn't entitle the connection
     // to send one.
     conn.budget.had_full_turn |=
-        context.full_turn.is_some() && conn.unsent() <= limits::LIGHT_OUTPUT_BYTES;
+        context.full_turn.is_some() && conn.output.unsent() <= limits::LIGHT_OUTPUT_BYTES;
     let before = context.work;
     serve_input(context, slot, conn, received);
     scheduler.charge(slot, context.work - before, context.full_turn.is_some());
@@ -270,9 +270,9 @@ fn deferred_turn(
     work: usize,
 ) {
     let before = context.work;
-    context.work += work_budget::work_of_write(conn.unsent());
+    context.work += work_budget::work_of_write(conn.output.unsent());
     conn.budget.had_full_turn = true;
-    let may_serve = conn.budget.may_serve(conn.unsent());
+    let may_serve = conn.budget.may_serve(conn.output.unsent());
     if may_serve {
         conn.budget.is_exhausted = false;
         context.full_turn = Some(work);
@@ -292,24 +292,19 @@ fn serve_input(
     received: &[u8],
 ) {
     if !conn.input.is_empty() {
-        let mut input = std::mem::take(&mut conn.input);
-        input.extend_from_slice(received);
+        let input = conn.input.take_with(received);
         let served = context.serve(slot_of(slot), conn, &input);
-        if !conn.is_closing() && served < input.len() {
-            input.drain(..served);
-            if served > limits::READ_STEP_BYTES {
-                input.shrink_to_fit();
-            }
-            conn.input = input;
+        if !conn.is_closing() {
+            conn.input.put_back(input, served);
         }
     } else if !received.is_empty() {
         let served = context.serve(slot_of(slot), conn, received);
         if !conn.is_closing() {
             let rest = received.get(served..).unwrap_or_default();
-            conn.input.extend_from_slice(rest);
+            conn.input.push(rest);
         }
     }
-    if conn.awaits_transaction {
+    if conn.waits.awaits_transaction() {
         context.answer_held_pings(slot_of(slot), conn);
     }
     let since = conn.budget.deferred_at.unwrap_or(context.now);
