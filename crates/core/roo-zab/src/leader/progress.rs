@@ -28,15 +28,61 @@ pub(super) struct Progress {
     pub(super) sent: Zxid,
     /// The zxid in the last DURABLE on this link; at most `sent`.
     pub(super) announced: Zxid,
-    /// While the next records are being read from the log: the last of them.
-    pub(super) reading_upto: Option<Zxid>,
-    /// Set between NEWLEADER and UPTODATE for a learner that is behind, so that UPTODATE doesn't
-    /// wait behind its backlog.
-    pub(super) is_paused: bool,
+    state: ProgressState,
     /// The bytes from memory that may still be in the link's queue.
     queued_bytes: usize,
     /// The part of `queued_bytes` from before the pending [`LinkEffect::AwaitSpace`], if there is one.
     awaited_bytes: Option<usize>,
+}
+
+/// Where a learner's next records come from. The limit on its queue applies in addition.
+///
+/// ```text
+/// ReadingLog <--> Replicating <--> Paused
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ProgressState {
+    /// They are sent from memory.
+    #[default]
+    Replicating,
+    /// They are no longer in memory, and are being read from the log. `upto` is the last of them.
+    ReadingLog { upto: Zxid },
+    /// None are sent. A learner that is behind is paused between NEWLEADER and UPTODATE, so that
+    /// UPTODATE doesn't wait behind its backlog.
+    Paused,
+}
+
+impl Progress {
+    /// The last of the records that are being read from the log, if any are.
+    pub(super) const fn reading_upto(&self) -> Option<Zxid> {
+        match self.state {
+            ProgressState::ReadingLog { upto } => Some(upto),
+            ProgressState::Replicating | ProgressState::Paused => None,
+        }
+    }
+
+    /// Continues from memory, after the log has provided the records up to `upto`.
+    pub(super) fn on_log_read(&mut self, upto: Zxid) {
+        (self.state, self.sent) = (ProgressState::Replicating, self.sent.max(upto));
+    }
+
+    /// Continues after a snapshot that reaches at least `zxid`, and ignores the rest of the log.
+    pub(super) const fn on_snapshot_begun(&mut self, zxid: Zxid) {
+        (self.state, self.sent) = (ProgressState::Replicating, zxid);
+    }
+
+    pub(super) fn pause(&mut self) {
+        debug_assert_eq!(self.state, ProgressState::Replicating);
+        self.state = ProgressState::Paused;
+    }
+
+    /// Ends a pause. A learner that wasn't paused may have fallen behind since NEWLEADER, and keeps
+    /// reading the log.
+    pub(super) fn resume(&mut self) {
+        if self.state == ProgressState::Paused {
+            self.state = ProgressState::Replicating;
+        }
+    }
 }
 
 /// How far a history is committed.
@@ -60,10 +106,9 @@ impl CommitPoint {
 impl LearnerLink {
     /// The learner still needs the records after this zxid, so the leader tries to keep them in memory.
     pub(super) fn pinned_after(&self) -> Option<Zxid> {
-        let Progress {
-            sent, reading_upto, ..
-        } = self.progress;
-        (self.is_catching_up() || self.receives_broadcasts()).then(|| reading_upto.unwrap_or(sent))
+        let progress = &self.progress;
+        (self.is_catching_up() || self.receives_broadcasts())
+            .then(|| progress.reading_upto().unwrap_or(progress.sent))
     }
 
     /// Apache's learners can't fall behind after NEWLEADER, because they need the leader's other
@@ -75,9 +120,7 @@ impl LearnerLink {
     fn may_send(&self, server: &Server) -> bool {
         let progress = &self.progress;
         let has_room = progress.queued_bytes < server.config.max_queued_bytes();
-        !progress.is_paused
-            && progress.reading_upto.is_none()
-            && (has_room || !self.has_flow_control())
+        progress.state == ProgressState::Replicating && (has_room || !self.has_flow_control())
     }
 
     /// Asks to be told when the link's queue is short again. Asking at half of the limit keeps a
@@ -229,7 +272,7 @@ impl LearnerLink {
         effects: &mut Vec<Effect>,
     ) {
         let upto = server.log.window.base();
-        self.progress.reading_upto = Some(upto);
+        self.progress.state = ProgressState::ReadingLog { upto };
         effects.push(Effect::ReadHistory(HistoryJob {
             link,
             from,

@@ -138,8 +138,7 @@ impl Leader {
             }
             Plan::Snapshot => {
                 learner.step = LearnerStep::SendingSnapshot;
-                learner.progress.sent = server.log.delivered;
-                learner.progress.reading_upto = None;
+                learner.progress.on_snapshot_begun(server.log.delivered);
                 effects.push(Effect::SendSnapshot { link });
             }
         }
@@ -170,7 +169,7 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else {
             return NextRole::Stay;
         };
-        let Some(upto) = learner.progress.reading_upto else {
+        let Some(upto) = learner.progress.reading_upto() else {
             return NextRole::Stay;
         };
         let History::Records { records, end } = history else {
@@ -186,8 +185,7 @@ impl Leader {
             }
         }
         if end {
-            learner.progress.reading_upto = None;
-            learner.progress.sent = learner.progress.sent.max(upto);
+            learner.progress.on_log_read(upto);
             self.replicate(link, server, effects);
         }
         NextRole::Stay
@@ -259,7 +257,7 @@ impl Leader {
         let Some(learner) = self
             .learners
             .get_mut(&link)
-            .filter(|it| it.progress.reading_upto.is_none())
+            .filter(|it| it.progress.reading_upto().is_none())
         else {
             return;
         };
@@ -294,12 +292,13 @@ impl Leader {
         };
         let sent = learner.progress.sent;
         let is_behind = window.has_records_between(sent, commit.zxid);
-        if !is_behind && !learner.observer {
+        if is_behind {
+            learner.progress.pause();
+        } else if !learner.observer {
             window
                 .after(sent)
                 .for_each(|it| learner.send_record(link, it, commit, server, effects));
         }
-        learner.progress.is_paused = is_behind;
         learner.synced_to = if is_behind { sent } else { commit.zxid };
         learner.step = LearnerStep::AwaitNewLeaderAck;
         // Compat: C-72 in differences.md: Apache's leader always announces the last proposed
@@ -333,7 +332,8 @@ impl Leader {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::Synced;
             (learner.recovery_status, learner.stable_since) = (RecoveryStatus::Intact, server.now);
-            (learner.acked, learner.progress.is_paused) = (learner.synced_to, false);
+            learner.acked = learner.synced_to;
+            learner.progress.resume();
             let last = server.log.last();
             let has_unacked = !learner.observer && last > learner.acked;
             learner.oldest_unacked = has_unacked.then_some((last, server.now));

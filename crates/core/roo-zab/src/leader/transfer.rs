@@ -41,7 +41,7 @@ impl LearnerLink {
     /// Whether the learner waits for records from the leader's disk. Under another leader, it could
     /// complete a quorum.
     const fn awaits_log(&self) -> bool {
-        self.progress.reading_upto.is_some()
+        self.progress.reading_upto().is_some()
     }
 
     /// How long an election would take if all disks were like this learner's, in ms.
