@@ -13,7 +13,7 @@
 //! To *seal* data is to encrypt and authenticate it. After the header, a log has records like those
 //! of a plain log, but their payloads are sealed. A snapshot has a sequence of sealed parts.
 
-pub(crate) mod encrypted_disk;
+mod encrypted_disk;
 
 use std::io;
 use std::path::Path;
@@ -256,7 +256,7 @@ pub(crate) fn is_truncated_header(content: &[u8]) -> bool {
 ///
 /// # Errors
 /// If the file can't be read.
-pub fn key_of(disk: &dyn Disk, path: &Path) -> Result<Option<KeyId>, StoreError> {
+pub(crate) fn key_of(disk: &dyn Disk, path: &Path) -> Result<Option<KeyId>, StoreError> {
     let file = disk.open(path, OpenMode::Read).at("open", path)?;
     let mut header = [0; MAGIC.len() + ID_LEN];
     let count = read_full_at(file.as_ref(), 0, &mut header).at("read", path)?;

@@ -121,7 +121,7 @@ impl Keys {
     }
 
     /// The ids of all keys, the newest first.
-    pub fn ids(&self) -> impl Iterator<Item = KeyId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = KeyId> {
         self.keys.iter().map(|key| key.id)
     }
 

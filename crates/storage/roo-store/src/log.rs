@@ -12,8 +12,8 @@
 pub mod append_file;
 pub mod reader;
 pub mod record;
-pub(crate) mod sealing;
-pub mod truncate;
+mod sealing;
+pub(crate) mod truncate;
 pub mod writer;
 
 pub use self::sealing::WholeLog;
@@ -22,7 +22,7 @@ pub(crate) const MAGIC: [u8; 4] = *b"ZKLG";
 /// The format's version; written but never checked, as in Apache.
 pub(crate) const VERSION: i32 = 2;
 /// Length of the file header.
-pub const FILE_HEADER_LEN: usize = 16;
+pub(crate) const FILE_HEADER_LEN: usize = 16;
 
 /// The maximum length of a record's payload, in bytes.
 pub const MAX_PAYLOAD: usize = i32::MAX as usize;

@@ -130,11 +130,11 @@ pub struct OpenReport {
 
 /// The snapshots of a directory.
 #[derive(Debug, Default)]
-pub struct Snapshots {
+pub(crate) struct Snapshots {
     /// The snapshots worth trying, newest first.
-    pub candidates: Vec<SnapshotFile>,
+    pub(crate) candidates: Vec<SnapshotFile>,
     /// The snapshots that are clearly incomplete.
-    pub unfinished: Vec<SnapshotFile>,
+    pub(crate) unfinished: Vec<SnapshotFile>,
 }
 
 impl Snapshots {
@@ -165,7 +165,7 @@ impl Snapshots {
 ///
 /// # Errors
 /// If the directory or a file cannot be read.
-pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Snapshots, StoreError> {
+pub(crate) fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Snapshots, StoreError> {
     let mut found = Snapshots::default();
     for file in list_snapshots(disk, dir)? {
         // Keep an unreadable file as a candidate, so that the attempt to load it reports the
@@ -193,7 +193,7 @@ pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Snapshots, StoreError> {
 ///
 /// # Errors
 /// If a log can't be read or is damaged at its beginning.
-pub fn first_record(
+pub(crate) fn first_record(
     disk: &dyn Disk,
     dir: &Path,
     max_payload: usize,
@@ -242,7 +242,7 @@ fn undecodable(record: &Record<'_>, what: &str) -> StoreError {
 ///
 /// # Errors
 /// If a disk operation fails; the server must not start then.
-pub fn make_durable(
+pub(crate) fn make_durable(
     disk: &dyn Disk,
     dir: &Path,
     snapshot: Option<&Path>,

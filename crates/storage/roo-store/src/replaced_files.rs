@@ -265,7 +265,7 @@ impl ReplacedDir {
 
     /// The directory, if it was created.
     #[must_use]
-    pub fn created_dir(&self) -> Option<&Path> {
+    fn created_dir(&self) -> Option<&Path> {
         self.target.as_ref()?.created.as_deref()
     }
 
@@ -394,9 +394,9 @@ fn create_and_probe(disk: &dyn Disk, dir: &Path, target: &Path) -> io::Result<()
 #[derive(Debug)]
 pub struct ReplacedFiles {
     /// The destination for snapshots.
-    pub snapshots: ReplacedDir,
+    pub(crate) snapshots: ReplacedDir,
     /// The destination for logs.
-    pub logs: ReplacedDir,
+    pub(crate) logs: ReplacedDir,
     reason: Reason,
 }
 

@@ -228,7 +228,8 @@ impl Store {
         Ok(())
     }
 
-    /// See [`LogWriter::prefill`].
+    /// Writes up to `bytes` more zeros ahead of the log's records, which makes later syncs faster
+    /// (ADR 0047).
     ///
     /// # Errors
     /// If the disk fails.

@@ -191,8 +191,8 @@ impl SimDisk {
     }
 
     /// An empty disk whose blocks are too large for our direct I/O.
-    #[must_use]
-    pub fn with_large_blocks() -> Self {
+    #[cfg(test)]
+    pub(crate) fn with_large_blocks() -> Self {
         let disk = Self::default();
         disk.state().has_large_blocks = true;
         disk

@@ -63,9 +63,9 @@ pub struct Record<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The log file.
-    pub file: PathBuf,
+    pub(crate) file: PathBuf,
     /// Where the unfinished record begins; everything before it is valid.
-    pub offset: u64,
+    pub(crate) offset: u64,
     /// Its length so far, without padding.
     pub bytes: u64,
 }
@@ -321,7 +321,7 @@ impl FileReader {
 
     /// Where the next record begins, or where the records ended.
     #[must_use]
-    pub const fn offset(&self) -> u64 {
+    pub(crate) const fn offset(&self) -> u64 {
         self.offset
     }
 

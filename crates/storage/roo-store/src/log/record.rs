@@ -4,11 +4,11 @@
 use roo_proto::ids::{WallTime, Zxid};
 
 /// Bytes before the payload: checksum and length.
-pub const RECORD_HEADER_LEN: usize = 12;
+pub(crate) const RECORD_HEADER_LEN: usize = 12;
 /// Length of the transaction header that every payload begins with.
-pub const TXN_HEADER_LEN: usize = 32;
+pub(crate) const TXN_HEADER_LEN: usize = 32;
 /// The byte after every payload.
-pub const END_OF_RECORD: u8 = 0x42;
+const END_OF_RECORD: u8 = 0x42;
 /// Bytes that a record takes beyond its payload.
 pub const RECORD_OVERHEAD: usize = RECORD_HEADER_LEN + 1;
 
@@ -17,7 +17,7 @@ const TIME_OFFSET: usize = 20;
 
 /// The zxid in a payload's transaction header; `None` if the payload is too short to have one.
 #[must_use]
-pub fn payload_zxid(payload: &[u8]) -> Option<Zxid> {
+pub(crate) fn payload_zxid(payload: &[u8]) -> Option<Zxid> {
     header_field(payload, ZXID_OFFSET).map(Zxid)
 }
 
@@ -71,7 +71,6 @@ pub(crate) fn split_record(records: &[u8]) -> Option<(&[u8], &[u8])> {
 pub struct Batch {
     bytes: Vec<u8>,
     range: Option<(Zxid, Zxid)>,
-    records: usize,
 }
 
 impl Batch {
@@ -81,7 +80,6 @@ impl Batch {
         Self {
             bytes: Vec::new(),
             range: None,
-            records: 0,
         }
     }
 
@@ -95,19 +93,12 @@ impl Batch {
         let (first, last) = self.range.unwrap_or((zxid, zxid));
         assert!(zxid >= last, "record {zxid} appended behind {last}");
         self.range = Some((first, zxid));
-        self.records += 1;
     }
 
     /// First and last zxid; `None` if the batch is empty.
     #[must_use]
     pub const fn range(&self) -> Option<(Zxid, Zxid)> {
         self.range
-    }
-
-    /// Number of records.
-    #[must_use]
-    pub const fn records(&self) -> usize {
-        self.records
     }
 
     /// The framed records.
@@ -120,7 +111,6 @@ impl Batch {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.range = None;
-        self.records = 0;
     }
 }
 
@@ -242,10 +232,7 @@ mod tests {
         assert_eq!(batch.range(), None);
         batch.push(&payload(5, b""));
         batch.push(&payload(6, b"x"));
-        assert_eq!(
-            (batch.range(), batch.records()),
-            (Some((Zxid(5), Zxid(6))), 2)
-        );
+        assert_eq!(batch.range(), Some((Zxid(5), Zxid(6))));
         batch.clear();
         assert_eq!((batch.range(), batch.bytes().len()), (None, 0));
     }

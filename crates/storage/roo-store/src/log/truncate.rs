@@ -29,7 +29,7 @@ const COPY_CHUNK_BYTES: Knob = Knob::new("copied bytes", 1 << 20, 512);
 /// # Errors
 /// If a file can't be read or changed, or a record before the cut is damaged. Damage after the cut
 /// doesn't matter: the whole file is passed to `replaced_files` then.
-pub fn truncate(
+pub(crate) fn truncate(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     after: Zxid,

@@ -220,7 +220,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// If the disk fails in another way than by being full, and on every later call.
-    pub fn prefill(&mut self, bytes: u64) -> Result<(), StoreError> {
+    pub(crate) fn prefill(&mut self, bytes: u64) -> Result<(), StoreError> {
         self.run_unless_failed(|this| {
             let Some(log) = &mut this.open else {
                 return Ok(());
@@ -240,7 +240,7 @@ impl LogWriter {
         })
     }
 
-    /// How many more bytes of records would overwrite the zeros of [`Self::prefill`]. `None` if no
+    /// How many more bytes of records would overwrite zeros that were written ahead. `None` if no
     /// log is open, or if zeros wouldn't speed up its syncs.
     #[must_use]
     pub fn zeros_ahead(&self) -> Option<u64> {
@@ -301,7 +301,7 @@ impl LogWriter {
 
     /// If a new log has become durable since the last call, returns its first zxid. Always `None`
     /// with `forceSync=no`, because a power failure may remove an unsynced log.
-    pub const fn take_new_log(&mut self) -> Option<Zxid> {
+    pub(crate) const fn take_new_log(&mut self) -> Option<Zxid> {
         self.new_log.take()
     }
 
@@ -328,7 +328,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// After a failed write or sync.
-    pub fn close_without_sync(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn close_without_sync(&mut self) -> Result<(), StoreError> {
         self.run_unless_failed(|this| {
             this.open = None;
             this.rolled = None;

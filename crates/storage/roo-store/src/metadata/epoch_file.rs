@@ -26,7 +26,7 @@ pub enum EpochFile {
 impl EpochFile {
     /// The name of the file.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Accepted => "acceptedEpoch",
             Self::Current => "currentEpoch",
@@ -65,7 +65,7 @@ impl Epochs {
 ///
 /// # Errors
 /// If a file can't be read, doesn't contain an epoch, or contradicts the other one or the history.
-pub fn infer(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreError> {
+pub(crate) fn infer(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreError> {
     let accepted_file = read(disk, dir, EpochFile::Accepted)?;
     let current_file = read(disk, dir, EpochFile::Current)?;
     let accepted = accepted_file.unwrap_or(last.epoch());
@@ -91,7 +91,7 @@ pub fn infer(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, StoreErr
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn store_both(disk: &dyn Disk, dir: &Path, epochs: Epochs) -> Result<(), StoreError> {
+pub(crate) fn store_both(disk: &dyn Disk, dir: &Path, epochs: Epochs) -> Result<(), StoreError> {
     for (file, epoch) in [
         (EpochFile::Accepted, epochs.accepted),
         (EpochFile::Current, epochs.current),
@@ -127,7 +127,11 @@ const ADVICE: &str = "the files in this directory don't belong together: restore
 ///
 /// # Errors
 /// If the file can't be read or holds anything but a number from 0 to 2147483647.
-pub fn read(disk: &dyn Disk, dir: &Path, file: EpochFile) -> Result<Option<u32>, StoreError> {
+pub(crate) fn read(
+    disk: &dyn Disk,
+    dir: &Path,
+    file: EpochFile,
+) -> Result<Option<u32>, StoreError> {
     let path = dir.join(file.name());
     let Some(bytes) = small_file::read(disk, &path, MAX_TEXT)? else {
         return Ok(None);
@@ -152,7 +156,12 @@ pub fn read(disk: &dyn Disk, dir: &Path, file: EpochFile) -> Result<Option<u32>,
 ///
 /// # Errors
 /// If a disk operation fails; the file then has the old or the new value.
-pub fn store(disk: &dyn Disk, dir: &Path, file: EpochFile, epoch: u32) -> Result<(), StoreError> {
+pub(crate) fn store(
+    disk: &dyn Disk,
+    dir: &Path,
+    file: EpochFile,
+    epoch: u32,
+) -> Result<(), StoreError> {
     small_file::replace(disk, &dir.join(file.name()), epoch.to_string().as_bytes())
 }
 

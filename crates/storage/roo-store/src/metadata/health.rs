@@ -6,7 +6,7 @@ use roo_proto::recovery::Recovering;
 
 const HOUR_MS: i64 = 3_600_000;
 /// This many findings within a day mean that the disk, or the machine's memory, is failing.
-pub const FAILING_FINDINGS: usize = 3;
+const FAILING_FINDINGS: usize = 3;
 /// After this many findings within an hour, the server stops instead of repairing itself again.
 pub const MAX_FINDINGS: usize = 10;
 /// The longest text of a finding, in characters.

@@ -29,7 +29,7 @@ const FULL_IN_0_5_0: usize = 250;
 /// Maps each epoch to its predecessor: the last zxid of the history before the epoch's first
 /// record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Predecessors {
+pub(crate) struct Predecessors {
     entries: BTreeMap<u32, Zxid>,
     /// The entries of the epochs up to this one may have been dropped to make room.
     pub(crate) forgotten_upto: u32,
@@ -37,7 +37,7 @@ pub struct Predecessors {
 
 /// Whether records are missing between two adjacent records of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Continuity {
+pub(crate) enum Continuity {
     Complete,
     /// Records are missing: the history continued up to this zxid before the next epoch began.
     Gap(Zxid),
@@ -51,7 +51,7 @@ impl Predecessors {
     /// Checks for a gap between the adjacent records `before` and `next`. Only gaps between epochs
     /// are detected; [`crate::log::reader::LogReader`] detects those within an epoch.
     #[must_use]
-    pub fn check(&self, before: Zxid, next: Zxid) -> Continuity {
+    pub(crate) fn check(&self, before: Zxid, next: Zxid) -> Continuity {
         let is_same_epoch = before.epoch() == next.epoch() && before.counter() > 0;
         if is_same_epoch || injected_bugs::has(Bug::UnchainedEpochs) {
             return Continuity::Complete;

@@ -49,23 +49,23 @@ pub struct StoredState {
     pub witnessed: WitnessedZxids,
     /// The file's own [`Disk::file_id`], which a copy doesn't have. It's renewed whenever the file
     /// is replaced.
-    pub file_id: String,
+    pub(crate) file_id: String,
     /// The server that wrote the file, and its epochs; `None` for a standalone server.
     pub member: Option<(ServerId, Epochs)>,
     /// A copy of the record in `roo.meta`, as it was when this file was replaced.
-    pub cluster: Option<ClusterRecord>,
+    pub(crate) cluster: Option<ClusterRecord>,
     /// The last zxid before each epoch.
-    pub predecessors: Predecessors,
+    pub(crate) predecessors: Predecessors,
     /// The ancestry of the history.
-    pub lineage: Lineage,
+    pub(crate) lineage: Lineage,
     /// The recovery status and recent damage.
     pub health: Health,
     /// The date in the name of the first directory to which the current recovery has moved lost
     /// records. Older directories may belong to another history. Meaningless without a recovery.
-    pub damaged_since: Option<String>,
+    pub(crate) damaged_since: Option<String>,
     /// Whether an operator has ended a recovery with `roo recover`, and no epoch has been adopted
     /// since.
-    pub is_forced: bool,
+    pub(crate) is_forced: bool,
     /// The zxid up to which the tree digests in the log may be wrong: another program, such as
     /// Apache's server, wrote them, or an operator accepted them with `roo recover`.
     pub inherited: Zxid,
@@ -110,7 +110,10 @@ impl StoredState {
     ///
     /// # Errors
     /// If the file is damaged or can't be read.
-    pub fn read_predecessors(disk: &dyn Disk, dir: &Path) -> Result<Predecessors, StoreError> {
+    pub(crate) fn read_predecessors(
+        disk: &dyn Disk,
+        dir: &Path,
+    ) -> Result<Predecessors, StoreError> {
         let decode = |bytes: &[u8], path: &Path| Self::decode(bytes, path, 1);
         let found = syntax::read(&syntax::reader(disk), &dir.join(NAME), decode)?;
         Ok(found.unwrap_or_default().0.predecessors)

@@ -16,7 +16,7 @@ use crate::replaced_files::ReplacedFiles;
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn move_snapshots(
+pub(crate) fn move_snapshots(
     disk: &dyn Disk,
     dir: &DataDir,
     should_move: impl FnMut(&SnapshotFile) -> bool,
@@ -32,7 +32,7 @@ pub fn move_snapshots(
 ///
 /// # Errors
 /// If a disk operation fails.
-pub fn move_logs(
+pub(crate) fn move_logs(
     disk: &dyn Disk,
     dir: &DataDir,
     should_move: impl FnMut(&LogFile) -> bool,

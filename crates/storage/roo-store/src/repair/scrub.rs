@@ -49,12 +49,12 @@ pub struct Baseline {
 pub type ReadSnapshot<'a> = dyn Fn(&dyn Disk, &SnapshotFile) -> Result<(), StoreError> + 'a;
 
 /// How many of the files that no restart needs a routine pass reads.
-pub const OLD_FILES_PER_PASS: usize = 32;
+const OLD_FILES_PER_PASS: usize = 32;
 
 /// Which of the old files a pass reads: those before the newest [`MIN_RETAINED`] snapshots and their logs.
 #[derive(Clone, Debug)]
 pub enum OldFiles {
-    /// The next [`OLD_FILES_PER_PASS`], going back from this one, or else from the newest.
+    /// The next `OLD_FILES_PER_PASS`, going back from this one, or else from the newest.
     Before(Option<(Zxid, PathBuf)>),
     All,
 }

@@ -251,8 +251,8 @@ impl LogReader {
     }
 
     /// Number of records read.
-    #[must_use]
-    pub const fn records(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) const fn records(&self) -> u64 {
         self.records
     }
 
