@@ -129,9 +129,7 @@ function table(snapshots) {
   return h.div(
     { class: 'scroll' },
     h.table(
-      h.thead(
-        h.tr(h.th(t('Snapshot')), h.th({ class: 'number' }, t('Taken')), h.th({ class: 'number' }, t('Size'))),
-      ),
+      h.thead(h.tr(h.th(t('Snapshot')), h.th({ class: 'number' }, t('Taken')), h.th({ class: 'number' }, t('Size')))),
       h.tbody(
         snapshots.map((one) =>
           h.tr(

@@ -103,9 +103,7 @@ export function chart(time, { title, help, format, label = format, lines: given 
         ...pointing(time, title, index),
       },
       ticks.map((value) => h.span({ class: 'value-tick', vars: { y: value / top } }, h.span(label(value)))),
-      timeTicks(time).map((at) =>
-        h.span({ class: 'time-tick', vars: { x: share(at) } }, h.span(time.labelOf(at))),
-      ),
+      timeTicks(time).map((at) => h.span({ class: 'time-tick', vars: { x: share(at) } }, h.span(time.labelOf(at)))),
       time.elections.map(({ at }) => h.span({ class: 'election', vars: { x: share(at) } })),
       h.svg(
         { key: 'lines', viewBox: `0 0 ${time.last} 100`, preserveAspectRatio: 'none', 'aria-hidden': 'true' },

@@ -77,8 +77,15 @@ function headline({ sentence, servers, findings, hidden_problems: hidden = 0 }) 
 }
 
 function loginNote(app, count) {
-  const text = t('Log in to see the problem, or run roo doctor.|Log in to see the {count} problems, or run roo doctor.', { count });
-  return note('warning', text, app.me.schemes.length > 0 && h.button({ type: 'button', onclick: app.logIn }, t('Log in')));
+  const text = t(
+    'Log in to see the problem, or run roo doctor.|Log in to see the {count} problems, or run roo doctor.',
+    { count },
+  );
+  return note(
+    'warning',
+    text,
+    app.me.schemes.length > 0 && h.button({ type: 'button', onclick: app.logIn }, t('Log in')),
+  );
 }
 
 function sentenceOf(english) {
@@ -146,7 +153,9 @@ function clockNote() {
     'warning',
     clock.ahead > 0
       ? t('This computer’s clock is {difference} behind the server’s. The console uses the server’s.', { difference })
-      : t('This computer’s clock is {difference} ahead of the server’s. The console uses the server’s.', { difference }),
+      : t('This computer’s clock is {difference} ahead of the server’s. The console uses the server’s.', {
+          difference,
+        }),
   );
 }
 

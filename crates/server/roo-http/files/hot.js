@@ -68,17 +68,23 @@ export function hotPage(app) {
       return view.seconds === PERIODS[0] ? 1500 : 4500;
     },
     view: () => [
-      facts.value ? heading(headline(facts.value, view.top, link), coverage(facts.value, view)) : heading(t('Hot spots')),
+      facts.value
+        ? heading(headline(facts.value, view.top, link), coverage(facts.value, view))
+        : heading(t('Hot spots')),
       command(app.address(), 'du', view.top),
       h.div(
         { class: 'scope' },
         h.nav(
           { class: 'periods', 'aria-label': t('Period') },
           PERIODS.map((seconds) =>
-            h.a({ href: href({ seconds }), 'aria-current': seconds === view.seconds && 'true' }, duration(seconds * 1000)),
+            h.a(
+              { href: href({ seconds }), 'aria-current': seconds === view.seconds && 'true' },
+              duration(seconds * 1000),
+            ),
           ),
         ),
-        view.top !== '/' && h.p(t('In {path}. Up to {parent}', { path: nodeLink(view.top), parent: link(parentOf(view.top)) })),
+        view.top !== '/' &&
+          h.p(t('In {path}. Up to {parent}', { path: nodeLink(view.top), parent: link(parentOf(view.top)) })),
       ),
       loaded(facts, load, (value) => [
         missingNote(value.missing),
@@ -98,17 +104,27 @@ export function floodNotes(floods) {
     const rate = flood.of === 'bytes' ? bytes(size) : number(reads + writes);
     const text = floodText(flood, { ...values, rate });
     const href = flood.of === 'bytes' ? '#/hot?by=bytes' : '#/hot';
-    return h.div({ key: `flood ${flood.session}`, class: 'note warning flood' }, h.p(text), h.a({ href }, t('See hot spots')));
+    return h.div(
+      { key: `flood ${flood.session}`, class: 'note warning flood' },
+      h.p(text),
+      h.a({ href }, t('See hot spots')),
+    );
   });
 }
 
 function floodText({ of, is_partial: isPartial }, values) {
   if (of === 'bytes')
     return isPartial
-      ? t('Client {client} causes {percent}% of all traffic on the servers that report their load: {rate} per second.', values)
+      ? t(
+          'Client {client} causes {percent}% of all traffic on the servers that report their load: {rate} per second.',
+          values,
+        )
       : t('Client {client} causes {percent}% of all traffic: {rate} per second.', values);
   return isPartial
-    ? t('Client {client} sends {percent}% of all requests to the servers that report their load: {rate} per second.', values)
+    ? t(
+        'Client {client} sends {percent}% of all requests to the servers that report their load: {rate} per second.',
+        values,
+      )
     : t('Client {client} sends {percent}% of all requests: {rate} per second.', values);
 }
 
@@ -145,7 +161,13 @@ function sorted(rows, order) {
 
 /** A row for what the others leave of the total, unless that's nothing. */
 function remainder(total, rows, name) {
-  const rest = LOADS.map(([key]) => [key, Math.max(0, rows.reduce((left, row) => left - (row[key] ?? 0), total[key]))]);
+  const rest = LOADS.map(([key]) => [
+    key,
+    Math.max(
+      0,
+      rows.reduce((left, row) => left - (row[key] ?? 0), total[key]),
+    ),
+  ]);
   return rest.some(([, value]) => value > 1e-6) ? [{ key: 'rest', name, ...Object.fromEntries(rest) }] : [];
 }
 
@@ -161,7 +183,9 @@ function subtreeTable({ total, own, subtrees }, { top, order }, link, sort) {
   if (Object.values(own).some(Boolean))
     rows.push({ key: 'own', name: t('{path} itself', { path: nodeLink(top) }), ...own });
   const shown = sorted(rows, order).filter((row, at) => at < SUBTREES || row.quota);
-  shown.push(...remainder(total, shown, [t('Other nodes'), h.small(t('Includes missing, short-lived and protected nodes'))]));
+  shown.push(
+    ...remainder(total, shown, [t('Other nodes'), h.small(t('Includes missing, short-lived and protected nodes'))]),
+  );
   if (shown.length === 0) return h.p({ class: 'muted' }, t('This node has no children and no load.'));
   return table(t('Subtree'), [...LOADS, ...SIZES], shown, order, sort);
 }

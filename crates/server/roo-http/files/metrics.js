@@ -21,7 +21,10 @@ const compact = new Intl.NumberFormat(language, { notation: 'compact', maximumSi
 const millis = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 const COUNT = { format: number, label: compact };
 /** Servers measure whole milliseconds. */
-export const MILLIS = { format: (ms) => (ms === 0 ? '<1 ms' : millis(ms)), label: (ms) => (ms === 0 ? '0' : millis(ms)) };
+export const MILLIS = {
+  format: (ms) => (ms === 0 ? '<1 ms' : millis(ms)),
+  label: (ms) => (ms === 0 ? '0' : millis(ms)),
+};
 const BYTES = { format: bytes, label: (value) => (value === 0 ? '0' : bytes(value)) };
 /** `isShared` marks what is replicated, and therefore has a single line. */
 const CHARTS = [

@@ -169,7 +169,8 @@ export function nodePage(app, { reload, slow }) {
     const { unpacked } = content;
     return [
       dataView(openView()),
-      facts.cut && h.p({ class: 'muted' }, t('Only the beginning is shown ({size} in total).', { size: bytes(facts.stat.bytes) })),
+      facts.cut &&
+        h.p({ class: 'muted' }, t('Only the beginning is shown ({size} in total).', { size: bytes(facts.stat.bytes) })),
       unpacked && h.p({ class: 'muted' }, unpackedText(unpacked, facts.stat.bytes)),
     ];
   }

@@ -60,8 +60,7 @@ export default {
   'Safe to restart?': '可以重启吗？',
   Lag: '落后',
   'Transactions that this server hasn’t applied yet': '此服务器尚未应用的事务数',
-  'Time to make writes durable: the 99th percentile since the server started':
-    '写入持久化的耗时：服务器启动以来的 P99',
+  'Time to make writes durable: the 99th percentile since the server started': '写入持久化的耗时：服务器启动以来的 P99',
   'Disk free': '磁盘剩余',
   Certificate: '证书',
   'Time until the server’s certificate expires': '服务器证书的剩余有效期',
