@@ -91,11 +91,11 @@ pub(crate) fn format_findings(findings: &[Finding]) -> String {
             Severity::Note => "NOTE",
         };
         for problem in &finding.problems {
-            out.push_str(&format!("{severity}: {problem}\n"));
+            out.push_str(&format!("{severity}: {}\n", problem.text));
         }
         out.push_str(&format!(
             "  Why it matters: {}\n  What to do: {}\n\n",
-            finding.consequence, finding.advice
+            finding.consequence.text, finding.advice.text
         ));
     }
     out
@@ -116,6 +116,8 @@ fn report_text(health: &EnsembleHealth) -> String {
 #[cfg(test)]
 mod tests {
     use roo_status::health::{ProbeScope, check, warning};
+    use roo_units::message;
+    use roo_units::message::servers;
 
     use super::*;
     use crate::ensemble::view;
@@ -125,7 +127,16 @@ mod tests {
         let mut health = check(Vec::new(), ProbeScope::All);
         let finding = |(name, what): (&str, &str)| Finding {
             server: Some(name.into()),
-            ..warning(format!("server {name}: {what}"), "b", "c")
+            ..warning(
+                message!(
+                    "test",
+                    "{servers}: {what}",
+                    servers = servers(&[name]),
+                    what
+                ),
+                "b",
+                "c",
+            )
         };
         health.findings = [("1", "x"), ("2", "y"), ("3", "x")].map(finding).into();
         let expected = "WARNING: servers 1 and 3: x\nWARNING: server 2: y\n  Why it matters: b\n  \
@@ -140,14 +151,16 @@ mod tests {
     #[test]
     fn doctor_and_status_show_any_finding() {
         let mut health = check(Vec::new(), ProbeScope::All);
-        health.findings.push(warning("a", "b", "c"));
+        health
+            .findings
+            .push(warning(message!("test", "{x}", x = "a"), "b", "c"));
         let expected = "WARNING: a\n  Why it matters: b\n  What to do: c\n\n1 problem found";
         assert!(
             report_text(&health).starts_with(expected),
             "{}",
             report_text(&health)
         );
-        let json = r#"[{"severity":"warning","problem":"a","why":"b","advice":"c"}]"#;
+        let json = r#"[{"severity":"warning","problem":"a","why":"b","advice":"c","id":"test","fields":{"x":"a"}}]"#;
         assert_eq!(serde_json::to_string(&health.findings).unwrap(), json);
         assert!(view::text(&health).ends_with("\n! a\n"));
         assert_eq!(view::to_json(&health)["problems"][0], "a");

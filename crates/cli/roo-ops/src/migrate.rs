@@ -304,7 +304,7 @@ impl Report {
     fn first_blocker(&self) -> Option<&str> {
         let mut findings = self.findings.iter();
         let error = findings.find(|finding| finding.severity == Severity::Error)?;
-        Some(&error.problem)
+        Some(&error.problem.text)
     }
 
     fn print(&self, out: &mut Output) -> Result<(), Failure> {
@@ -366,7 +366,7 @@ mod tests {
     }
 
     pub(super) fn problems(findings: &[Finding]) -> Vec<&str> {
-        let problems = findings.iter().map(|finding| finding.problem.as_str());
+        let problems = findings.iter().map(|finding| finding.problem.text.as_str());
         problems.collect()
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use roo_proto::path::is_under;
+use roo_units::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// Something that has happened to a server or a client.
@@ -17,8 +18,9 @@ pub struct Event {
     pub server: Option<i64>,
     pub level: Level,
     pub kind: Kind,
-    /// One line, without the `paths`.
-    pub text: String,
+    /// One line. Neither its text nor its fields may contain the `paths`.
+    #[serde(flatten)]
+    pub message: Message,
     /// In hexadecimal, with `0x`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
@@ -37,7 +39,7 @@ pub struct Event {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let colon = if self.paths.is_empty() { "" } else { ": " };
-        write!(f, "{}{colon}{}", self.text, self.paths.join(", "))
+        write!(f, "{}{colon}{}", self.message.text, self.paths.join(", "))
     }
 }
 
@@ -161,6 +163,24 @@ impl Timeline {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_and_fields_are_optional_members_beside_the_text() {
+        let old = r#"{"at":1,"server":2,"level":"info","kind":"process","text":"stopped"}"#;
+        let event: Event = serde_json::from_str(old).unwrap();
+        assert_eq!(event.message, "stopped".into());
+        assert_eq!(serde_json::to_string(&event).unwrap(), old);
+
+        let servers = roo_units::message::servers(&[1, 2]);
+        let message = roo_units::message!("test", "{servers}: {ms} ms", servers, ms = 5);
+        let event = Event { message, ..event };
+        let json = serde_json::to_value(&event).unwrap();
+        assert_eq!(json["text"], "servers 1 and 2: 5 ms");
+        assert_eq!(json["id"], "test");
+        assert_eq!(json["fields"]["ms"], "5");
+        assert_eq!(json["fields"]["servers"]["fields"]["names"][1], "2");
+        assert_eq!(serde_json::from_value::<Event>(json).unwrap(), event);
+    }
 
     #[test]
     fn an_expired_session_is_not_also_listed_as_closed() {

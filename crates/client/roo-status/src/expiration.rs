@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use roo_units::{DAY_MS, duration};
+use roo_units::message::Message;
+use roo_units::{DAY_MS, duration, message};
 use serde::{Deserialize, Serialize};
 
 /// How long before an expiration the warnings normally begin.
@@ -32,9 +33,52 @@ pub struct Expiration {
     pub left_ms: u64,
     pub notice_ms: u64,
     pub remedy: String,
+    /// `what` and `remedy` with their ids, which servers before 0.6.0 don't send.
+    pub what_message: Option<Message>,
+    pub remedy_message: Option<Message>,
 }
 
 impl Expiration {
+    /// Something other than the server's own certificate.
+    #[must_use]
+    pub fn new(what: Message, left_ms: u64, remedy: Message) -> Self {
+        Self {
+            what: what.text.clone(),
+            is_own_certificate: false,
+            left_ms,
+            notice_ms: NOTICE_MS,
+            remedy: remedy.text.clone(),
+            what_message: Some(what),
+            remedy_message: Some(remedy),
+        }
+    }
+
+    /// Says what expires, and when.
+    #[must_use]
+    pub fn problem(&self) -> Message {
+        let what = self
+            .what_message
+            .clone()
+            .unwrap_or_else(|| (&self.what).into());
+        match self.left_ms {
+            0 => message!("expiration.past", "{what} has expired", what),
+            ms => message!(
+                "expiration.soon",
+                "{what} expires in {time}",
+                what,
+                time = duration(ms)
+            ),
+        }
+    }
+
+    /// Says what to do.
+    #[must_use]
+    pub fn advice(&self) -> Message {
+        self.remedy_message
+            .clone()
+            .unwrap_or_else(|| (&self.remedy).into())
+    }
+
     /// Whether it's time to warn.
     #[must_use]
     pub const fn is_due(&self) -> bool {
@@ -51,10 +95,7 @@ impl Expiration {
 
 impl fmt::Display for Expiration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.left_ms {
-            0 => write!(f, "{} has expired", self.what),
-            ms => write!(f, "{} expires in {}", self.what, duration(ms)),
-        }
+        f.write_str(&self.problem().text)
     }
 }
 

@@ -24,7 +24,7 @@ pub use finding::{Finding, Severity, error, note, warning};
 pub use group::{FindingGroup, group};
 pub use report::{Details, NoDetails, ServerReport};
 pub use rules::{DifferingSettings, Rule, by_value, differing_settings, server_names};
-pub use verdict::verdict;
+pub use verdict::{summary, verdict};
 
 /// The overall health of an ensemble, which also determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,7 +198,7 @@ impl EnsembleHealth {
 
     /// What is wrong, one sentence each.
     pub fn problems(&self) -> impl Iterator<Item = &str> {
-        self.findings.iter().map(|it| it.problem.as_str())
+        self.findings.iter().map(|it| it.problem.text.as_str())
     }
 
     /// The voters in sync, including the leader; `None` if no leader reports their ids.

@@ -4,6 +4,8 @@
 //! until it has the leader's data, or an operator accepts the loss with `roo recover`.
 
 use roo_proto::recovery::Cause;
+use roo_units::message;
+use roo_units::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// The part of [`crate::status::ServerStatus`] about data integrity. The status needs no login, so
@@ -57,19 +59,41 @@ impl HealthStatus {
 
 /// Describes a cause of recovery for operators.
 #[must_use]
-pub const fn explain(cause: Cause) -> &'static str {
+pub fn explain(cause: Cause) -> Message {
     match cause {
-        Cause::Empty => "it has no data",
-        Cause::OldSnapshot => "it was interrupted while receiving a leader's snapshot",
+        Cause::Empty => message!("cause.empty", "it has no data"),
+        Cause::OldSnapshot => message!(
+            "cause.old_snapshot",
+            "it was interrupted while receiving a leader's snapshot"
+        ),
         Cause::Outdated => {
-            "another program or a standalone server has used its directory, or a file in it is old"
+            message!(
+                "cause.outdated",
+                "another program or a standalone server has used its directory, or a file in it is \
+                 old"
+            )
         }
-        Cause::Copy => "its directory is a copy, which may be old",
-        Cause::Mismatch => "its data doesn't match the digest in its files",
-        Cause::Rollback => "its files were rolled back to an earlier state",
-        Cause::Damage => "its files are damaged",
-        Cause::Unverified => "it can't verify that its log has no gap",
-        Cause::Divergence => "its data differs from that of most other servers",
-        Cause::Abandoned => "the ensemble has continued without its latest writes",
+        Cause::Copy => message!("cause.copy", "its directory is a copy, which may be old"),
+        Cause::Mismatch => message!(
+            "cause.mismatch",
+            "its data doesn't match the digest in its files"
+        ),
+        Cause::Rollback => message!(
+            "cause.rollback",
+            "its files were rolled back to an earlier state"
+        ),
+        Cause::Damage => message!("cause.damage", "its files are damaged"),
+        Cause::Unverified => message!(
+            "cause.unverified",
+            "it can't verify that its log has no gap"
+        ),
+        Cause::Divergence => message!(
+            "cause.divergence",
+            "its data differs from that of most other servers"
+        ),
+        Cause::Abandoned => message!(
+            "cause.abandoned",
+            "the ensemble has continued without its latest writes"
+        ),
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use roo_units::message::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::expiration::Expiration;
@@ -177,6 +178,9 @@ pub struct Diagnosis {
     pub exposures: Vec<String>,
     /// How to fix `exposures` as a whole.
     pub exposure_remedy: Option<String>,
+    /// `exposures` and `exposure_remedy` with their ids, which servers before 0.6.0 don't send.
+    pub exposure_messages: Option<Vec<Message>>,
+    pub exposure_remedy_message: Option<Message>,
     /// The certificates of clients, and the CAs of `roo init`, that expire soon.
     #[serde(default)]
     pub expirations: Vec<Expiration>,

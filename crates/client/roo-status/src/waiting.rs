@@ -13,7 +13,8 @@ use std::fmt;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::recovery::Position;
-use roo_units::server_list;
+use roo_units::message;
+use roo_units::message::{Message, servers};
 use serde::{Deserialize, Serialize};
 
 use crate::hexadecimal::zxid;
@@ -85,32 +86,34 @@ impl Waiting {
             highest_known_zxid: (latest != Position::default()).then_some(latest.zxid),
         })
     }
+
+    /// The explanation, with advice.
+    #[must_use]
+    pub fn message(&self) -> Message {
+        let (missing, recovering) = (servers(&self.missing), servers(&self.recovering));
+        if self.missing.is_empty() {
+            return message!(
+                "waiting.for_changes",
+                "the ensemble waits for the changes up to {zxid} that {recovering} had: all voters \
+                 take part, but none can provide them. Put the lost files back, and restart \
+                 {recovering}. {otherwise}",
+                zxid = self.highest_known_zxid.unwrap_or_default(), recovering;
+                otherwise = RECOVER_ADVICE
+            );
+        }
+        message!(
+            "waiting.for_voters",
+            "the ensemble waits for {missing}, which may have writes that the others lack, because \
+             {recovering} {are} recovering. Start {missing}. {otherwise}",
+            missing, recovering;
+            are = if self.recovering.len() == 1 { "is" } else { "are" }, otherwise = RECOVER_ADVICE
+        )
+    }
 }
 
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = |ids: &[i64]| server_list(&Vec::from_iter(ids.iter().map(i64::to_string)));
-        let (missing, recovering) = (names(&self.missing), names(&self.recovering));
-        if self.missing.is_empty() {
-            write!(
-                f,
-                "the ensemble waits for the changes up to {} that {recovering} had: all voters take \
-                 part, but none can provide them. Put the lost files back, and restart {recovering}",
-                self.highest_known_zxid.unwrap_or_default()
-            )?;
-        } else {
-            let verb = if self.recovering.len() == 1 {
-                "is"
-            } else {
-                "are"
-            };
-            write!(
-                f,
-                "the ensemble waits for {missing}, which may have writes that the others lack, \
-                 because {recovering} {verb} recovering. Start {missing}"
-            )?;
-        }
-        write!(f, ". {RECOVER_ADVICE}")
+        f.write_str(&self.message().text)
     }
 }
 

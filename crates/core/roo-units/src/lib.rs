@@ -1,10 +1,12 @@
 //! Parses and formats durations, sizes, counts and lists for people. Output that must match Apache
-//! ZooKeeper's is formatted elsewhere.
+//! ZooKeeper's is formatted elsewhere. [`mod@message`] gives a text an id and fields.
 //!
 //! The parsers are hand-written because `jiff` rejects a number without a unit, which zoo.cfg has,
 //! and `bytesize` reads `1K` as 1000.
 
 #![warn(missing_docs)]
+
+pub mod message;
 
 use std::borrow::Borrow;
 use std::fmt::Display;

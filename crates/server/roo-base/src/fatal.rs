@@ -40,12 +40,12 @@ pub fn fatal_with(code: i32, reason: &str) -> ! {
     std::process::exit(code)
 }
 
-/// The end of the last log line before [`restart_process`].
-pub const RESTARTING: &str = "the server is restarting";
+/// The id of the last event before [`restart_process`].
+pub const RESTARTING: &str = "restarting";
 
 /// Restarts the program in the same process, so that a supervisor doesn't notice.
 pub fn restart_process(why: &str) -> ! {
-    tracing::warn!("{why}: {RESTARTING}");
+    tracing::warn!(name: RESTARTING, "{why}: the server is restarting");
     flush_log();
     let error = roo_os::process::restart(&[]);
     fatal(&format!(

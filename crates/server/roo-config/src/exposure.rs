@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use roo_credentials::host_dir::HostDir;
 use roo_tls::ClientAuth;
+use roo_units::message;
+use roo_units::message::Message;
 
 use crate::ServerConfig;
 use crate::auth::{SASL, X509};
@@ -22,20 +24,28 @@ pub fn is_loopback(host: &str) -> bool {
 impl ServerConfig {
     /// How to fix the [`Self::exposures`] as a whole.
     #[must_use]
-    pub fn exposure_remedy(&self) -> String {
+    pub fn exposure_remedy(&self) -> Message {
         let has_tls = self.client_tls.certificates.is_some()
             || self.ensemble.iter().any(|it| it.certificates.is_some());
         match &self.pki.dir {
-            Some(dir) if self.client_address.is_some() => format!(
-                "once `roo status` shows no clients on the plain port, remove clientPort from {} \
-                 (and any clientPortAddress), and restart the server", HostDir(dir.clone()).config_path().display()
+            Some(dir) if self.client_address.is_some() => message!(
+                "exposure.close_port",
+                "once `roo status` shows no clients on the plain port, remove clientPort from \
+                 {file} (and any clientPortAddress), and restart the server",
+                file = HostDir(dir.clone()).config_path().display()
             ),
             None if !has_tls && self.ensemble.is_some() => {
-                "change these settings, or, once all members run RooKeeper, secure the ensemble with \
-                 `roo init --adopt zoo.cfg` on one host and `roo join TOKEN --adopt zoo.cfg` on the others"
-                    .into()
+                message!(
+                    "exposure.adopt",
+                    "change these settings, or, once all members run RooKeeper, secure the \
+                     ensemble with `roo init --adopt zoo.cfg` on one host and `roo join TOKEN \
+                     --adopt zoo.cfg` on the others"
+                )
             }
-            _ => "change these settings, and restart the server".into(),
+            _ => message!(
+                "exposure.advice",
+                "change these settings, and restart the server"
+            ),
         }
     }
 
@@ -44,7 +54,7 @@ impl ServerConfig {
     /// With `security.strict`, ports on loopback count too, because a proxy can expose them, and so do
     /// connections that are authenticated but not encrypted.
     #[must_use]
-    pub fn exposures(&self, has_secret: bool) -> Vec<String> {
+    pub fn exposures(&self, has_secret: bool) -> Vec<Message> {
         let (is_strict, auth, tls) = (self.admin.is_strict, &self.auth, &self.client_tls);
         let is_reachable = |address: Option<SocketAddr>| {
             address.is_some_and(|it| is_strict || !it.ip().is_loopback())
@@ -58,58 +68,87 @@ impl ServerConfig {
         let has_tls = is_reachable(tls.secure_address);
         let is_tls_anonymous = has_tls && tls.ssl.client_auth != ClientAuth::Need;
         let has_own_ca = tls.ssl.trust_store.is_some() || tls.ssl.server_trust_store.is_some();
-        let has_open_peer_port = self.ensemble.as_ref().is_some_and(|member| {
-            let mut addresses = member.my_member().into_iter().flat_map(|it| &it.addresses);
-            let is_exposed =
-                member.quorum_listen_on_all_ips || !addresses.all(|it| is_loopback(&it.host));
-            !member.tls.requires_peer_certificate()
-                && (is_strict || (is_exposed && !has_secret && !member.login.is_required))
-        });
+        let mut open = Vec::new();
+        if is_reachable(self.client_address) && !needs_login && !is_strict {
+            open.push(message!(
+                "open.client_port",
+                "clientPort needs no login (require one with enforce.auth.*, or set \
+                 clientPortAddress=127.0.0.1)"
+            ));
+        }
+        if is_strict && self.client_address.is_some() {
+            open.push(message!(
+                "open.plain_port",
+                "clientPort has no TLS (use secureClientPort instead)"
+            ));
+        }
+        if is_tls_anonymous && !needs_login {
+            open.push(message!(
+                "open.secure_port",
+                "secureClientPort needs no login (set ssl.clientAuth=need)"
+            ));
+        }
+        if has_tls && tls.ssl.client_auth != ClientAuth::None && !has_own_ca {
+            open.push(message!(
+                "open.public_ca",
+                "any public CA can issue a client's certificate (set ssl.trustStore.location)"
+            ));
+        }
+        if self.has_open_peer_port(has_secret) {
+            open.push(message!(
+                "open.peer_port",
+                "the peer port, which exposes all data, needs no certificate (set sslQuorum=true \
+                 without portUnification)"
+            ));
+        }
+        if !is_strict && is_reachable(self.admin.address) && !self.admin.need_client_auth {
+            open.push(message!(
+                "open.admin_port",
+                "the admin port shows sessions and paths (set admin.serverAddress=127.0.0.1)"
+            ));
+        }
+        open.extend(self.open_features(is_tls_anonymous));
+        open
+    }
+
+    /// The exposures that don't concern a whole port.
+    fn open_features(&self, is_tls_anonymous: bool) -> Vec<Message> {
+        let is_strict = self.admin.is_strict;
         let has_other_words = self
             .four_letter_words
             .iter()
             .any(|it| !HARMLESS_WORDS.contains(&it.as_str()));
-        let checks = [
-            (
-                is_reachable(self.client_address) && !needs_login && !is_strict,
-                "clientPort needs no login (require one with enforce.auth.*, or set clientPortAddress=127.0.0.1)",
-            ),
-            (
-                is_strict && self.client_address.is_some(),
-                "clientPort has no TLS (use secureClientPort instead)",
-            ),
-            (
-                is_tls_anonymous && !needs_login,
-                "secureClientPort needs no login (set ssl.clientAuth=need)",
-            ),
-            (
-                has_tls && tls.ssl.client_auth != ClientAuth::None && !has_own_ca,
-                "any public CA can issue a client's certificate (set ssl.trustStore.location)",
-            ),
-            (
-                has_open_peer_port,
-                "the peer port, which exposes all data, needs no certificate (set sslQuorum=true \
-                 without portUnification)",
-            ),
-            (
-                !is_strict && is_reachable(self.admin.address) && !self.admin.need_client_auth,
-                "the admin port shows sessions and paths (set admin.serverAddress=127.0.0.1)",
-            ),
-            (self.skip_acl, "ACLs have no effect (remove skipACL)"),
-            (
-                is_strict && is_tls_anonymous && has_other_words,
-                "four-letter words show sessions and paths (shorten 4lw.commands.whitelist)",
-            ),
-            (
-                is_strict && self.secret_session_passwords == Some(false),
-                "session passwords can be guessed (remove secretSessionPasswords)",
-            ),
-        ];
-        checks
-            .into_iter()
-            .filter(|(is_open, _)| *is_open)
-            .map(|(_, text)| text.to_owned())
-            .collect()
+        let mut open = Vec::new();
+        if self.skip_acl {
+            open.push(message!(
+                "open.acls",
+                "ACLs have no effect (remove skipACL)"
+            ));
+        }
+        if is_strict && is_tls_anonymous && has_other_words {
+            open.push(message!(
+                "open.words",
+                "four-letter words show sessions and paths (shorten 4lw.commands.whitelist)"
+            ));
+        }
+        if is_strict && self.secret_session_passwords == Some(false) {
+            open.push(message!(
+                "open.passwords",
+                "session passwords can be guessed (remove secretSessionPasswords)"
+            ));
+        }
+        open
+    }
+
+    fn has_open_peer_port(&self, has_secret: bool) -> bool {
+        self.ensemble.as_ref().is_some_and(|member| {
+            let mut addresses = member.my_member().into_iter().flat_map(|it| &it.addresses);
+            let is_exposed =
+                member.quorum_listen_on_all_ips || !addresses.all(|it| is_loopback(&it.host));
+            !member.tls.requires_peer_certificate()
+                && (self.admin.is_strict
+                    || (is_exposed && !has_secret && !member.login.is_required))
+        })
     }
 }
 
@@ -140,7 +179,10 @@ mod tests {
                 usize::from(!expected.is_empty()),
                 "{keys}: {open:?}"
             );
-            assert!(open.concat().starts_with(expected), "{keys}: {open:?}");
+            assert!(
+                open.iter().all(|it| it.text.starts_with(expected)),
+                "{keys}: {open:?}"
+            );
         }
     }
 
@@ -150,12 +192,14 @@ mod tests {
         assert!(
             config
                 .exposure_remedy()
+                .text
                 .contains("`roo init --adopt zoo.cfg`")
         );
         config.pki.dir = Some("/host".into());
         assert!(
             config
                 .exposure_remedy()
+                .text
                 .contains("remove clientPort from /host/zoo.cfg")
         );
     }

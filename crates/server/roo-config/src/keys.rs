@@ -244,6 +244,9 @@ pub fn misspelled_protection(name: &str) -> Option<&'static Key> {
     near.min_by_key(|key| typos(key))
 }
 
+/// What precedes the name in the warning about an unknown key. The console hides that name.
+pub const UNKNOWN_KEY: &str = "unknown key ";
+
 /// Whether an unknown key or variable looks like a security setting.
 #[must_use]
 pub fn is_unknown_protection(name: &str) -> bool {

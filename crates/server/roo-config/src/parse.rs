@@ -12,6 +12,7 @@ use roo_proto::four_letter_word::FourLetterWord;
 use roo_store::data_dir::read_my_id;
 use roo_store::disk::OsDisk;
 use roo_store::error::StoreError;
+use roo_units::message::Field;
 
 pub use self::java_flags::{JAVA_PREFIX_VARS, JAVA_SUFFIX_VAR, split_quoted};
 use super::audit::{self, AuditSettings};
@@ -240,7 +241,7 @@ impl Settings {
             // Unknown security keys are reported by `Settings::check_security_keys`.
             if !keys::is_unknown_protection(name) {
                 let suggestion = keys::suggest_similar(name, keys::all().map(|key| key.name));
-                warn(format!("unknown key {name}{suggestion}"));
+                warn(format!("{}{name}{suggestion}", keys::UNKNOWN_KEY));
             }
             return;
         };
@@ -351,7 +352,7 @@ impl Settings {
             return Err(self.custom_error("admin.api.securePort", problem));
         }
         if config.admin.is_strict {
-            let open = config.exposures(false).join("; ");
+            let open = Field::list(&config.exposures(false)).text().into_owned();
             if !open.is_empty() {
                 return Err(self.custom_error("security.strict", open));
             }

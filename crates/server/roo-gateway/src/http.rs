@@ -121,7 +121,7 @@ impl Query {
             return Ok(());
         };
         let shown = json_errors::shortened(name).escape_debug().to_string();
-        Err(Problem::bad_request(&match self.supported.as_slice() {
+        Err(Problem::bad_request(match self.supported.as_slice() {
             supported if supported.contains(&name.as_str()) => format!("{name} is given twice"),
             [] => format!("unknown parameter \"{shown}\""),
             supported => format!(

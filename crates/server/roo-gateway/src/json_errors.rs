@@ -57,7 +57,7 @@ pub(crate) fn count_items(text: &[u8]) -> usize {
 pub(crate) fn convert<T: DeserializeOwned>(value: Value, subject: &str) -> Result<T, Problem> {
     serde_path_to_error::deserialize(value).map_err(|error| {
         let (location, error) = (location(error.path()), error.inner().to_string());
-        Problem::bad_request(&explain(&location, subject, &error))
+        Problem::bad_request(explain(&location, subject, &error))
     })
 }
 

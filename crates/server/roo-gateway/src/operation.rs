@@ -409,7 +409,7 @@ pub(crate) fn version(version: Option<i32>) -> Result<Version, Problem> {
 pub fn acl_entry(scheme: &str, id: &str, permissions: &str) -> Result<Acl, Problem> {
     let bits = acls::bits(permissions).ok_or_else(|| {
         let given = permissions.escape_debug();
-        Problem::bad_request(&format!(
+        Problem::bad_request(format!(
             "permissions must consist of the letters cdrwa, not \"{given}\""
         ))
     })?;

@@ -1,10 +1,13 @@
 //! [`Problem`], the error type of the REST and WebSocket API, and the mapping from
 //! ZooKeeper's errors to HTTP status codes.
 
+use std::borrow::Cow;
+
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, WWW_AUTHENTICATE};
 use roo_base::caller::Denied;
 use roo_client::{Error, ErrorKind};
+use roo_units::message::Message;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -18,6 +21,10 @@ pub struct Problem {
     pub(crate) code: &'static str,
     /// What has failed, and what to do.
     pub(crate) error: String,
+    /// The id of `error`, by which the console translates its own errors.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(ignore, value_type = Option<String>)]
+    pub(crate) id: Option<Cow<'static, str>>,
     /// The change may have been made, or may still be.
     #[serde(skip_serializing_if = "is_false")]
     pub(crate) outcome_unknown: bool,
@@ -53,11 +60,13 @@ impl Problem {
 
     /// An error with an HTTP status, a ZooKeeper error name such as `NO_NODE`, and a message.
     #[must_use]
-    pub fn new(status: StatusCode, code: &'static str, error: &str) -> Self {
+    pub fn new(status: StatusCode, code: &'static str, error: impl Into<Message>) -> Self {
+        let Message { text, id, .. } = error.into();
         Self {
             status,
             code,
-            error: truncate_middle(error),
+            error: truncate_middle(&text),
+            id,
             outcome_unknown: false,
             failed_change: None,
             header: (status == StatusCode::UNAUTHORIZED)
@@ -80,19 +89,19 @@ impl Problem {
 
     /// 400: the request is invalid.
     #[must_use]
-    pub fn bad_request(error: &str) -> Self {
+    pub fn bad_request(error: impl Into<Message>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "BAD_ARGUMENTS", error)
     }
 
     /// 403: the caller lacks permission.
     #[must_use]
-    pub fn forbidden(error: &str) -> Self {
+    pub fn forbidden(error: impl Into<Message>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "NO_AUTH", error)
     }
 
     /// 429: the caller must wait before it tries again.
     #[must_use]
-    pub fn throttled(error: &str) -> Self {
+    pub fn throttled(error: impl Into<Message>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED_OP", error)
     }
 
@@ -147,6 +156,7 @@ impl From<Error> for Problem {
                 _ => error.code().name(),
             },
             error: truncate_middle(&error.to_string()),
+            id: None,
             outcome_unknown: error.outcome_unknown(),
             failed_change: error.failed_op(),
             header: None,

@@ -57,6 +57,8 @@ use roo_server::admin::Admin;
 use roo_server::shared::Shared;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
+use roo_units::message;
+use roo_units::message::Message;
 use serde::Serialize;
 
 use self::clients::RequestRates;
@@ -117,31 +119,64 @@ impl Console {
 
 /// Why the console can't show or do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.message().text)]
 pub(crate) enum ConsoleError {
-    #[error("There is no such node. It may have been deleted.")]
     NoNode,
-    #[error("Permission denied: log in as a user who can read this node.")]
     NoPermission,
-    #[error("The server can't read its data directory: see its log.")]
     DataDirUnreadable,
-    #[error("There is no such session. It may have ended already.")]
     NoSession,
-    #[error("Permission denied: log in as a user who can change this node.")]
     MayNotChange,
-    #[error("Permission denied: {0}. The console never acts as the superuser, but roo can.")]
     CommandRefused(Refusal),
-    #[error("This node already exists.")]
     Exists,
-    #[error("Another client has changed this. Review it and try again.")]
     ConcurrentChange,
-    #[error("With this ACL, you could no longer read this node or change its ACL.")]
     LockOut,
     /// The request is invalid or exceeds a limit. Contains the message for the user.
-    #[error("{0}")]
-    Invalid(String),
+    Invalid(Message),
     /// The server couldn't complete a valid request. Contains the message for the user.
-    #[error("{0}")]
-    Failed(String),
+    Failed(Message),
+}
+
+impl ConsoleError {
+    /// What the user reads. Only a message without fields can be translated.
+    pub(crate) fn message(&self) -> Message {
+        match self {
+            Self::NoNode => message!(
+                "error.no_node",
+                "There is no such node. It may have been deleted."
+            ),
+            Self::NoPermission => message!(
+                "error.may_not_read",
+                "Permission denied: log in as a user who can read this node."
+            ),
+            Self::DataDirUnreadable => message!(
+                "error.data_dir",
+                "The server can't read its data directory: see its log."
+            ),
+            Self::NoSession => message!(
+                "error.no_session",
+                "There is no such session. It may have ended already."
+            ),
+            Self::MayNotChange => message!(
+                "error.may_not_change",
+                "Permission denied: log in as a user who can change this node."
+            ),
+            Self::Exists => message!("error.exists", "This node already exists."),
+            Self::ConcurrentChange => message!(
+                "error.concurrent_change",
+                "Another client has changed this. Review it and try again."
+            ),
+            Self::LockOut => message!(
+                "error.lock_out",
+                "With this ACL, you could no longer read this node or change its ACL."
+            ),
+            Self::CommandRefused(refusal) => format!(
+                "Permission denied: {refusal}. The console never acts as the superuser, but roo \
+                 can."
+            )
+            .into(),
+            Self::Invalid(message) | Self::Failed(message) => message.clone(),
+        }
+    }
 }
 
 /// Serialises a value as JSON. Serialisation never fails for the console's types.

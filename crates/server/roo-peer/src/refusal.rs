@@ -72,7 +72,7 @@ impl RefusalLog {
                 Entry::Vacant(_) if is_full => return,
                 Entry::Vacant(entry) => {
                     entry.insert(now);
-                    tracing::warn!("{text}");
+                    tracing::warn!(name: "peers.refused", "{text}");
                 }
             }
         }

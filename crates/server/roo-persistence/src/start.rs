@@ -509,6 +509,7 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk, kept_upto: Option<Zxid>) {
             cause,
             highest_known_position,
         }) if cause != Cause::Empty => tracing::warn!(
+            name: "peers.recovering",
             cause = cause.name(), %last, %highest_known_position,
             "this server is recovering: it fetches the missing data from the leader, and doesn't \
              count towards a quorum until then"),

@@ -32,6 +32,7 @@ use roo_persistence::start::{Node, OnDamage, TreeSummary};
 use roo_persistence::worker::StorageWorker;
 use roo_replica::Replica;
 use roo_replica::backlog::Backlog;
+use roo_status::events::{Kind, Level};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, DiskLock};
 use roo_telemetry::audit::AuditLog;
@@ -39,8 +40,10 @@ use roo_telemetry::audit::line::Outcome;
 use roo_telemetry::audit::writer::AuditThread;
 use roo_telemetry::counters::ServerStats;
 use roo_telemetry::disk_monitor::{DiskUsageCache, SyncTimer};
-use roo_telemetry::event_log::EventLog;
+use roo_telemetry::event_log::{EventLog, event};
 use roo_telemetry::traces::Traces;
+use roo_units::message;
+use roo_units::message::Field;
 use roo_zab::effect::HistoryJob;
 use tokio::sync::oneshot;
 
@@ -518,17 +521,23 @@ impl Starter {
 
     fn warn_of_settings(&self) {
         if !self.config.force_sync && !self.config.is_temporary {
-            tracing::warn!("forceSync=no: a power failure can lose acknowledged writes");
+            tracing::warn!(name: "no_force_sync", "forceSync=no: a power failure can lose acknowledged writes");
         }
         if let Some(files) = self.rewritable_config_files() {
             files.check();
         }
-        let open = self.config.exposures(self.trust.is_some()).join("; ");
+        let open = self.config.exposures(self.trust.is_some());
         if !open.is_empty() {
             let remedy = self.config.exposure_remedy();
-            tracing::warn!(
-                "this server is open to unauthorized access: {open}. To fix that: {remedy}"
+            let warning = message!(
+                "open_to_access",
+                "this server is open to unauthorized access: {open}. To fix that: {remedy}",
+                open = Field::list(&open),
+                remedy
             );
+            self.shared
+                .events
+                .record(event(Kind::Log, Level::Warning, warning));
         }
     }
 

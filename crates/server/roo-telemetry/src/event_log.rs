@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 use roo_base::clock::wall_now;
 use roo_status::events::{Event, Kind, Level};
 use roo_store::disk::{Disk, small_file};
+use roo_units::message;
+use roo_units::message::Message;
 
 use crate::line_file::LineFile;
 
@@ -66,7 +68,7 @@ struct EventFile {
 
 fn memory_of(event: &Event) -> usize {
     size_of::<Event>()
-        + event.text.len()
+        + event.message.heap_bytes()
         + event
             .paths
             .iter()
@@ -76,12 +78,12 @@ fn memory_of(event: &Event) -> usize {
 
 /// An event that is happening now.
 #[must_use]
-pub fn event(kind: Kind, level: Level, text: String) -> Event {
+pub fn event(kind: Kind, level: Level, message: Message) -> Event {
     Event {
         at: wall_now().0,
         level,
         kind,
-        text,
+        message,
         ..Event::default()
     }
 }
@@ -98,13 +100,13 @@ impl Default for EventLog {
 
 impl EventLog {
     /// Records a normal event of the ensemble.
-    pub fn info(&self, text: String) {
-        self.record(event(Kind::Ensemble, Level::Info, text));
+    pub fn info(&self, message: Message) {
+        self.record(event(Kind::Ensemble, Level::Info, message));
     }
 
     /// Records a failure in the ensemble.
-    pub fn warn(&self, text: String) {
-        self.record(event(Kind::Ensemble, Level::Warning, text));
+    pub fn warn(&self, message: Message) {
+        self.record(event(Kind::Ensemble, Level::Warning, message));
     }
 
     /// Keeps an event, and logs it unless it's a detail. In a storm of clients' events, the later
@@ -148,12 +150,20 @@ impl EventLog {
             .filter(|(_, (_, count))| *count > MAX_LINES_PER_STORM)
         {
             let what = match kind {
-                Kind::SessionExpired => "sessions expired",
-                Kind::Deletion => "subtrees were deleted",
-                _ => "similar events happened",
+                Kind::SessionExpired => message!("storm.sessions", "sessions expired"),
+                Kind::Deletion => message!("storm.subtrees", "subtrees were deleted"),
+                _ => message!("storm.others", "similar events happened"),
             };
             let (more, seconds) = (count - MAX_LINES_PER_STORM, STORM_MS / 1000);
-            self.record(event(kind, Level::Warning, format!("{more} more {what} in the last {seconds}s, which other servers may count too; `roo events` finds the latest by path or session")));
+            let summary = message!(
+                "storm",
+                "{more} more {what} in the last {seconds}s, which other servers may count too; \
+                 `roo events` finds the latest by path or session",
+                more,
+                what,
+                seconds
+            );
+            self.record(event(kind, Level::Warning, summary));
         }
     }
 
@@ -267,16 +277,34 @@ mod tests {
         for number in 0..10_000 {
             log.record(Event {
                 session: Some(number.to_string()),
-                ..event(Kind::SessionExpired, Level::Info, String::new())
+                ..event(Kind::SessionExpired, Level::Info, Message::default())
             });
         }
         log.summarise_storms(i64::MAX);
         let shown = log.find(|it| !it.is_detail);
-        assert_eq!((shown.len(), &*shown[0].text), (22, "elected"));
-        assert!(shown[21].text.starts_with("9980 more sessions expired"));
+        assert_eq!((shown.len(), &*shown[0].message.text), (22, "elected"));
+        assert!(
+            shown[21]
+                .message
+                .text
+                .starts_with("9980 more sessions expired")
+        );
         let details = log.find(|it| it.is_detail);
         assert!(details.len() < 2000);
         assert_eq!(details.last().unwrap().session.as_deref(), Some("9999"));
+    }
+
+    #[test]
+    fn fields_count_towards_the_memory() {
+        let log = EventLog::default();
+        for _ in 0..10 {
+            log.info(message!(
+                "test",
+                "short",
+                long = "x".repeat(QUEUE_BYTES / 4)
+            ));
+        }
+        assert_eq!(log.find(|_| true).len(), 3);
     }
 
     #[test]
@@ -291,13 +319,18 @@ mod tests {
         let log = open();
         log.add(event(Kind::Process, Level::Info, "started".into()));
         for number in 0..3 * MAX_APPENDED_BYTES / 10_000 {
-            log.add(event(Kind::Log, Level::Warning, format!("{number:10000}")));
+            log.add(event(
+                Kind::Log,
+                Level::Warning,
+                format!("{number:10000}").into(),
+            ));
             log.save();
         }
         let len = std::fs::metadata(dir.path().join("events")).unwrap().len();
         assert!(len < (MAX_APPENDED_BYTES + 2 * QUEUE_BYTES) as u64, "{len}");
-        let texts =
-            |log: &EventLog| Vec::from_iter(log.find(|_| true).into_iter().map(|it| it.text));
+        let texts = |log: &EventLog| {
+            Vec::from_iter(log.find(|_| true).into_iter().map(|it| it.message.text))
+        };
         assert_eq!(texts(&log)[0], "started");
         assert!(texts(&open()) == texts(&log));
     }

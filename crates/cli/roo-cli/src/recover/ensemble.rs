@@ -137,7 +137,7 @@ fn state(id: ServerId, answers: &Answers, survey: &Survey) -> String {
         .and_then(|it| it.damage.as_deref());
     match (server.leader, server.recovering) {
         (Some(leader), _) => format!("has elected server {}", leader.0),
-        (None, Some(it)) => format!("recovering: {}", damage.unwrap_or(explain(it.cause))),
+        (None, Some(it)) => format!("recovering: {}", damage.unwrap_or(&explain(it.cause).text)),
         (None, None) => "intact".to_owned(),
     }
 }

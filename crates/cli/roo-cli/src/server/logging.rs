@@ -7,6 +7,7 @@
 //!
 //! Warnings and errors also become events, whose text needs no login to read. So they must name a
 //! znode only in the field `path`, which becomes the event's protected `paths`.
+//! With `warn!(name: "ID", ...)`, the event gets that id and the line's other fields.
 
 mod writer;
 
@@ -21,6 +22,7 @@ use roo_command::terminal;
 use roo_config::LogFormat;
 use roo_status::events::{self, Kind};
 use roo_telemetry::event_log::{self, EventLog};
+use roo_units::message::{Message, ToField as _};
 use serde_json::{Map, Value, json};
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
@@ -112,7 +114,7 @@ pub(super) fn fail(format: LogFormat, error: &dyn fmt::Display) {
 pub(super) fn print(format: LogFormat, message: String) {
     let line = Line {
         message,
-        fields: Vec::new(),
+        ..Line::default()
     };
     // The server must go on even if stdout is closed.
     let _ = terminal::print_text(&line.format(format, Level::INFO, false));
@@ -172,7 +174,10 @@ impl<S: Subscriber> Layer<S> for Log {
         if level <= Level::INFO && !is_recorded && !self.0.admit(event) {
             return;
         }
-        let mut line = Line::default();
+        let mut line = Line {
+            id: id_of(event),
+            ..Line::default()
+        };
         event.record(&mut line);
         write(if is_recorded {
             self.0.format(level, &line)
@@ -180,6 +185,11 @@ impl<S: Subscriber> Layer<S> for Log {
             self.0.record(level, &line)
         });
     }
+}
+
+/// The name of a log statement, if it has its own. By default, it's `event FILE:LINE`.
+fn id_of(event: &Event<'_>) -> Option<&'static str> {
+    Some(event.metadata().name()).filter(|name| !name.contains(' '))
 }
 
 impl Inner {
@@ -233,7 +243,7 @@ impl Inner {
             let message = format!("{suppressed} more lines like this one left out: {example}");
             let line = Line {
                 message,
-                fields: Vec::new(),
+                ..Line::default()
             };
             write(self.record(Level::WARN, &line));
         }
@@ -241,6 +251,7 @@ impl Inner {
 
     fn report_dropped(&self, count: u64) -> String {
         let line = Line {
+            id: None,
             message: "dropped log lines, because stderr was blocked".into(),
             fields: vec![("count", count.into())],
         };
@@ -279,6 +290,7 @@ impl CallsiteLimit {
 /// The formatted parts of an event.
 #[derive(Default)]
 struct Line {
+    id: Option<&'static str>,
     message: String,
     fields: Vec<(&'static str, Value)>,
 }
@@ -311,7 +323,17 @@ impl Line {
     }
 
     fn to_event(&self, level: events::Level) -> events::Event {
-        let mut event = event_log::event(Kind::Log, level, self.text(Some("path")));
+        let text = self.text(Some("path"));
+        let fields = self.fields.iter().filter(|it| it.0 != "path");
+        let fields = fields.map(|(name, value)| match value {
+            Value::String(value) => ((*name).into(), value.to_field()),
+            value => ((*name).into(), value.to_field()),
+        });
+        let message = match self.id {
+            Some(id) => Message::new(id, text, fields.collect()),
+            None => text.into(),
+        };
+        let mut event = event_log::event(Kind::Log, level, message);
         let field = self.fields.iter().find(|it| it.0 == "path");
         let path = field.and_then(|it| it.1.as_str()).unwrap_or_default();
         if !path.is_empty() {
@@ -433,19 +455,23 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_an_event_has_no_path() {
+    fn the_text_and_the_fields_of_an_event_have_no_path() {
         let line = Line {
+            id: Some("slow"),
             message: "slow request".into(),
             fields: vec![("path", "/secret".into()), ("total_ms", 15.into())],
         };
         let event = line.to_event(events::Level::Warning);
-        assert_eq!(event.text, "slow request total_ms=15");
+        let expected =
+            roo_units::message!("slow", "slow request total_ms={total_ms}", total_ms = 15);
+        assert_eq!(event.message, expected);
         assert_eq!(event.paths, ["/secret"]);
     }
 
     #[test]
     fn both_formats_say_the_same() {
         let line = Line {
+            id: None,
             message: "stopping".into(),
             fields: vec![("signal", 15.into()), ("why", "asked to".into())],
         };

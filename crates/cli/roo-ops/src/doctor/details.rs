@@ -33,7 +33,7 @@ pub(super) async fn check_with_details(
         report.details = Some(match role {
             Role::Looking | Role::ReadOnly => Err(NoDetails::NoLeader),
             _ if is_ensemble_stalled || report.is_stalled() => Err(NoDetails::StalledDisk),
-            _ => (fetch(connect, server).await).map_err(|it| NoDetails::Refused(it.text)),
+            _ => (fetch(connect, server).await).map_err(|it| NoDetails::Refused(it.text.into())),
         });
     });
     join_all(requests).await;

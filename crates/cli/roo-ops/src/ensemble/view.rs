@@ -1,7 +1,7 @@
 //! Formats an ensemble's status as text, as JSON, and as a single line.
 
 use roo_command::terminal;
-use roo_status::health::{EnsembleHealth, Lag, ServerReport, Verdict, epoch, verdict};
+use roo_status::health::{EnsembleHealth, Lag, Rule, ServerReport, Verdict, epoch, verdict};
 use roo_status::probe::is_recovering;
 use roo_status::status::{Peer, Product, Role, ServerStatus};
 use roo_status::waiting::RECOVER_ADVICE;
@@ -14,7 +14,8 @@ pub(crate) fn text(status: &EnsembleHealth) -> String {
     for problem in status.problems() {
         out.push_str(&format!("! {problem}\n"));
     }
-    if awaits_missing_servers(status) && !out.contains(RECOVER_ADVICE) {
+    let mut rules = status.findings.iter().filter_map(|it| it.rule);
+    if awaits_missing_servers(status) && !rules.any(|it| it == Rule::WaitingForVoters) {
         out.push_str(&format!("Start the missing servers. {RECOVER_ADVICE}.\n"));
     }
     out
@@ -159,6 +160,7 @@ pub(crate) fn to_json(status: &EnsembleHealth) -> Value {
     json!({
         "verdict": status.verdict.name(),
         "summary": verdict(status),
+        "summary_messages": roo_status::health::summary(status),
         "serving": is_known.then(|| status.is_serving()),
         "may_fail": status.tolerated_failures,
         "leader": status.leader,
@@ -167,6 +169,7 @@ pub(crate) fn to_json(status: &EnsembleHealth) -> Value {
         "needed": status.majority,
         "servers": status.servers.iter().map(server).collect::<Vec<_>>(),
         "problems": status.problems().collect::<Vec<_>>(),
+        "findings": status.findings,
     })
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use roo_status::health::{Finding, ServerReport, error, note};
 use roo_status::probe::{ProbedStatus, parse_srvr};
+use roo_units::message;
 use tokio::time::sleep;
 
 use super::server_stats::ServerStats;
@@ -45,11 +46,14 @@ pub(super) async fn find_lagging(
             }
             if began.elapsed() >= CATCH_UP_TIMEOUT {
                 return Some(error(
-                    format!(
-                        "server {} is still at {reached:#x}, {} s after another one had reached \
-                         {target:#x}",
-                        report.name,
-                        CATCH_UP_TIMEOUT.as_secs()
+                    message!(
+                        "migrate.behind",
+                        "server {server} is still at {reached}, {seconds} s after another one had \
+                         reached {target}",
+                        server = report.name,
+                        reached = format!("{reached:#x}"),
+                        seconds = CATCH_UP_TIMEOUT.as_secs(),
+                        target = format!("{target:#x}")
                     ),
                     "its clients see old data, and it can't replace another server",
                     "wait until it has caught up; if it doesn't, its log says why",
@@ -95,7 +99,11 @@ fn missing_counts_note(stats: &[ServerStats]) -> Option<Finding> {
     let names: Vec<&str> = without_count.map(|server| server.name.as_str()).collect();
     let servers = (!names.is_empty()).then(|| roo_units::server_list(&names))?;
     Some(note(
-        format!("the sessions on {servers} weren't counted"),
+        message!(
+            "migrate.sessions_not_counted",
+            "the sessions on {servers} weren't counted",
+            servers
+        ),
         "a missing session would go unnoticed",
         "allow the word mntr in 4lw.commands.whitelist",
     ))
@@ -146,7 +154,12 @@ impl CountSamples {
                 .map(|(name, (_, count))| format!("{count} on server {name}"))
                 .collect();
             findings.push(error(
-                format!("the servers count different {what}: {}", counted.join(", ")),
+                message!(
+                    "migrate.different_counts",
+                    "the servers count different {what}: {counts}",
+                    what,
+                    counts = counted.join(", ")
+                ),
                 "locks and registrations of clients may be lost when the leader changes",
                 "don't replace another server; roll back the last step, and report this with \
                  `roo doctor --bundle`",
@@ -158,8 +171,12 @@ impl CountSamples {
             .filter(|(_, (_, count))| *count > 0);
         findings.extend(mismatching.map(|(name, (_, count))| {
             error(
-                format!(
-                    "the tree of server {name} had a different digest from the log, {count} times"
+                message!(
+                    "migrate.digest_mismatch",
+                    "the tree of server {server} had a different digest from the log, {count} \
+                     times",
+                    server = name,
+                    count
                 ),
                 "its data differs from the other servers'",
                 "restart it with an empty data directory that contains only myid, while all other \
@@ -207,13 +224,19 @@ mod tests {
             ..ServerStats::default()
         };
         let found = missing_counts_note(&[counted("1", 1, 1), silent]).unwrap();
-        assert_eq!(found.problem, "the sessions on server 2 weren't counted");
+        assert_eq!(
+            found.problem.text,
+            "the sessions on server 2 weren't counted"
+        );
         let silent = ["1", "2", "3"].map(|name| ServerStats {
             name: name.into(),
             ..ServerStats::default()
         });
         let found = missing_counts_note(&silent).unwrap();
-        assert!(found.problem.contains("on servers 1, 2 and 3"), "{found:?}");
+        assert!(
+            found.problem.text.contains("on servers 1, 2 and 3"),
+            "{found:?}"
+        );
         assert_eq!(missing_counts_note(&[counted("1", 1, 1)]), None);
     }
 

@@ -12,6 +12,7 @@ use roo_config::{DEFAULT_PORT, ServerConfig};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_status::health::{Finding, error, note, warning};
+use roo_units::message;
 
 use super::jvm_flags;
 use crate::servers::{FourLetterClient, NamedServer, members};
@@ -76,7 +77,11 @@ impl OldFiles {
             return Ok(parsed);
         }
         as_first.findings.push(note(
-            format!("the file was checked as that of server {first}"),
+            message!(
+                "migrate.assumed_id",
+                "the file was checked as that of server {server}",
+                server = first
+            ),
             "its data directory isn't on this machine, so its server ID is unknown",
             "if it's another server's, add --id and its number",
         ));
@@ -96,7 +101,11 @@ impl OldFiles {
         let mut parsed = OldConfig::from_settings(settings);
         if !missing_flags.is_empty() {
             parsed.findings.push(warning(
-                format!("these Java flags are neither in zoo.cfg nor in a file beside it: {missing_flags}"),
+                message!(
+                    "migrate.java_flags",
+                    "these Java flags are neither in zoo.cfg nor in a file beside it: {flags}",
+                    flags = missing_flags
+                ),
                 "RooKeeper doesn't run Apache's start script, and loses them unless its own \
                  environment has them",
                 "set them in java.env beside zoo.cfg, or in zoo.cfg without the prefix zookeeper",
@@ -139,7 +148,7 @@ impl OldConfig {
         let config = settings.config();
         let warnings = settings.warnings.into_iter().map(|text| {
             warning(
-                text,
+                message!("migrate.ignored_setting", "{warning}", warning = text),
                 "RooKeeper starts with this file, but ignores some of its settings",
                 "check whether you need this setting; it can stay in case you roll back",
             )
@@ -154,7 +163,7 @@ impl OldConfig {
             }
             Err(why) => {
                 findings.push(error(
-                    why.to_string(),
+                    message!("migrate.invalid_config", "{error}", error = why),
                     "RooKeeper wouldn't start with this configuration",
                     "correct it on every server; if only a file is missing here, run this command \
                      on the server's machine",
@@ -224,13 +233,20 @@ fn certificate_problems(config: &ServerConfig) -> Vec<Finding> {
         .into_iter();
     let mut findings = Vec::from_iter(found.map(|it| {
         warning(
-            format!("the certificate {it}"),
+            message!(
+                "migrate.certificate",
+                "the certificate {problem}",
+                problem = it
+            ),
             "RooKeeper may refuse clients that have it in their chain",
             advice,
         )
     }));
     findings.push(note(
-        "the clients' own certificates weren't checked",
+        message!(
+            "migrate.client_certificates",
+            "the clients' own certificates weren't checked"
+        ),
         "RooKeeper refuses some that Java accepts, such as those signed with SHA-1",
         advice,
     ));
@@ -241,7 +257,10 @@ fn certificate_problems(config: &ServerConfig) -> Vec<Finding> {
 fn compatibility_problems(config: &ServerConfig) -> Vec<Finding> {
     let Some(ensemble) = &config.ensemble else {
         return vec![error(
-            "the configuration lists no other server",
+            message!(
+                "migrate.no_other_server",
+                "the configuration lists no other server"
+            ),
             "the clients of a single server can't fail over while it's being replaced",
             "stop it, and start RooKeeper with the same file: this takes a few seconds",
         )];
@@ -249,21 +268,24 @@ fn compatibility_problems(config: &ServerConfig) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !ensemble.apache {
         findings.push(error(
-            "peer.apache=false",
+            message!("migrate.apache_refused", "peer.apache=false"),
             "RooKeeper refuses Apache's servers then",
             "remove this key until all servers are replaced",
         ));
     }
     if config.secret_session_passwords == Some(true) {
         findings.push(error(
-            "secretSessionPasswords=true",
+            message!("migrate.secret_passwords", "secretSessionPasswords=true"),
             "Apache's servers refuse sessions with such passwords",
             "remove this key until all servers are replaced",
         ));
     }
     if ensemble.tls.encryption().is_some() && ensemble.tls.checks_names {
         findings.push(warning(
-            "RooKeeper only accepts servers whose certificate names their host",
+            message!(
+                "migrate.host_names",
+                "RooKeeper only accepts servers whose certificate names their host"
+            ),
             "Apache's servers accept every certificate of the CA by default",
             "compare the certificate of each server with its server.N line, or set \
              ssl.quorum.hostnameVerification=false",
@@ -271,7 +293,10 @@ fn compatibility_problems(config: &ServerConfig) -> Vec<Finding> {
     }
     if ensemble.observer_master_port.is_some() {
         findings.push(warning(
-            "observers follow other followers (observerMasterPort)",
+            message!(
+                "migrate.observer_masters",
+                "observers follow other followers (observerMasterPort)"
+            ),
             "RooKeeper's followers only relay them to the leader",
             "check that the leader can serve all observers",
         ));
@@ -286,7 +311,7 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
         (
             !config.is_purge_configured,
             note(
-                "RooKeeper deletes old snapshots and logs",
+                message!("migrate.purge", "RooKeeper deletes old snapshots and logs"),
                 "Apache's server keeps all of them unless autopurge.purgeInterval is set",
                 "nothing, or set autopurge.purgeInterval=0 to keep them",
             ),
@@ -294,9 +319,10 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
         (
             config.admin.is_enabled && !is_set(config, "admin.serverAddress"),
             note(
-                format!(
-                    "only programs on the same machine will reach the admin server (port {})",
-                    config.admin.port
+                message!(
+                    "migrate.admin_address",
+                    "only programs on the same machine will reach the admin server (port {port})",
+                    port = config.admin.port
                 ),
                 "Apache's listens on all addresses",
                 "if others need it, set admin.serverAddress=0.0.0.0, and protect the port",
@@ -305,7 +331,10 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
         (
             !config.allows_word("peer"),
             note(
-                "4lw.commands.whitelist doesn't allow the word peer",
+                message!(
+                    "migrate.word_peer",
+                    "4lw.commands.whitelist doesn't allow the word peer"
+                ),
                 "with it, `roo status` and `roo doctor` see more",
                 "add peer to the list; Apache's server ignores it",
             ),
@@ -313,7 +342,10 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
         (
             config.audit.is_enabled && config.audit.file.is_none(),
             note(
-                "the audit log will be in the file audit.log in dataDir",
+                message!(
+                    "migrate.audit_file",
+                    "the audit log will be in the file audit.log in dataDir"
+                ),
                 "RooKeeper doesn't read logback.xml",
                 "set audit.file if another program reads it",
             ),
@@ -321,7 +353,10 @@ fn differences(config: &ServerConfig) -> Vec<Finding> {
         (
             config.metrics.provider == MetricsProvider::Prometheus,
             note(
-                "most metrics about the JVM will be missing",
+                message!(
+                    "migrate.jvm_metrics",
+                    "most metrics about the JVM will be missing"
+                ),
                 "RooKeeper has no JVM; jvm_memory_bytes_used and jvm_threads_current describe \
                  the process",
                 "check dashboards and alerts that use other metrics named jvm_*",
@@ -371,7 +406,9 @@ mod tests {
     fn problems(configured: &OldConfig, severity: Severity) -> Vec<&str> {
         let findings = configured.findings.iter();
         let findings = findings.filter(|finding| finding.severity == severity);
-        findings.map(|finding| finding.problem.as_str()).collect()
+        findings
+            .map(|finding| finding.problem.text.as_str())
+            .collect()
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::ops::Range;
 use roo_config::{ServerConfig, keys};
 use roo_status::health::{EnsembleHealth, Finding, error, note, warning};
 use roo_status::status::Product;
+use roo_units::message;
 
 use super::configuration::is_set;
 use super::server_stats::ServerStats;
@@ -120,7 +121,14 @@ impl OldServer<'_> {
             let ours = ours.filter(|ours| *ours != old && releases.contains(&release));
             if let Some(ours) = ours.filter(|_| !self.is_set(key)) {
                 findings.push(warning(
-                    format!("{key} defaults to {ours}, but {name} behaves as with {old}"),
+                    message!(
+                        "migrate.other_default",
+                        "{key} defaults to {ours}, but {release} behaves as with {old}",
+                        key,
+                        ours,
+                        release = name,
+                        old
+                    ),
                     effect,
                     format!("to change nothing for clients, set {key}={old}"),
                 ));
@@ -129,7 +137,12 @@ impl OldServer<'_> {
         for (key, introduced_in) in INTRODUCED {
             if release < introduced_in && self.is_set(key) {
                 findings.push(warning(
-                    format!("{name} ignores {key}, but RooKeeper doesn't"),
+                    message!(
+                        "migrate.new_key",
+                        "{release} ignores {key}, but RooKeeper doesn't",
+                        release = name,
+                        key
+                    ),
                     "clients that work today may be refused",
                     "check that clients are ready for it, or remove the key",
                 ));
@@ -137,7 +150,11 @@ impl OldServer<'_> {
         }
         if release < (3, 8, 4) || ((3, 9, 0)..(3, 9, 2)).contains(&release) {
             findings.push(warning(
-                format!("{name} doesn't check ACLs for exists and for watch events"),
+                message!(
+                    "migrate.acl_checks",
+                    "{release} doesn't check ACLs for exists and for watch events",
+                    release = name
+                ),
                 "RooKeeper requires READ for them, as Apache's servers do since 3.8.4 and 3.9.2",
                 "give READ to clients that check or watch protected nodes",
             ));
@@ -154,8 +171,11 @@ impl OldServer<'_> {
             .and_then(|it| it.client_tls.ssl.protocol.as_deref());
         let mut findings = Vec::new();
         if accepts_tls12 && protocol == Some("TLSv1.3") {
-            let problem =
-                format!("{name} accepts TLS 1.2 despite ssl.protocol, but RooKeeper doesn't");
+            let problem = message!(
+                "migrate.tls_version",
+                "{release} accepts TLS 1.2 despite ssl.protocol, but RooKeeper doesn't",
+                release = name
+            );
             let why = "clients that only offer TLS 1.2 will be locked out, such as Java clients \
                        before 3.9.2 with their defaults";
             let advice = "set ssl.enabledProtocols=TLSv1.2,TLSv1.3 on every server";
@@ -163,7 +183,11 @@ impl OldServer<'_> {
         }
         if !self.is_set("ssl.ciphersuites") {
             findings.push(note(
-                format!("{name} has cipher suites with CBC for TLS 1.2, but RooKeeper doesn't"),
+                message!(
+                    "migrate.cipher_suites",
+                    "{release} has cipher suites with CBC for TLS 1.2, but RooKeeper doesn't",
+                    release = name
+                ),
                 "clients that offer neither AES-GCM nor ChaCha20 will be locked out",
                 "check clients that have their own list of cipher suites",
             ));
@@ -245,7 +269,7 @@ mod tests {
             ("secureClientPort=-1", false),
         ] {
             let found = findings(&status, &[ServerStats::parse("1", "", conf, "")], None);
-            let has_note = found.iter().any(|it| it.problem.contains("CBC"));
+            let has_note = found.iter().any(|it| it.problem.text.contains("CBC"));
             assert_eq!(has_note, uses_tls);
             let found = problems(&found).join("\n");
             assert!(found.contains("3.8.3 doesn't check ACLs"), "{found}");

@@ -8,6 +8,7 @@ use roo_status::health::{
 };
 use roo_status::probe::ProbedStatus;
 use roo_status::status::Product;
+use roo_units::message;
 
 use super::defaults::{Release, parse_release};
 
@@ -38,7 +39,7 @@ pub(super) fn findings(status: &EnsembleHealth) -> Vec<Finding> {
     let mut findings: Vec<Finding> = status.findings.iter().filter_map(adjust_severity).collect();
     if status.is_standalone() {
         findings.push(error(
-            "this server is standalone",
+            message!("migrate.standalone", "this server is standalone"),
             "its clients can't fail over while it's being replaced",
             "stop it, and start RooKeeper with the same zoo.cfg: this takes a few seconds",
         ));
@@ -46,14 +47,23 @@ pub(super) fn findings(status: &EnsembleHealth) -> Vec<Finding> {
     }
     if !status.is_serving() {
         findings.push(error(
-            verdict(status),
+            message!(
+                "migrate.not_serving",
+                "{summary}",
+                summary = verdict(status)
+            ),
             "without a leader, a new server can't catch up",
             "start the servers that are down, and wait until `roo status` says Healthy",
         ));
     } else if status.in_sync.is_some_and(|count| count < status.voters) {
         let in_sync = status.in_sync.unwrap_or_default();
         findings.push(error(
-            format!("only {in_sync} of {} voters are in sync", status.voters),
+            message!(
+                "migrate.not_in_sync",
+                "only {in_sync} of {voters} voters are in sync",
+                in_sync,
+                voters = status.voters
+            ),
             "if another one stops, there may be no quorum",
             "wait until all have caught up; `roo status` shows how far behind they are",
         ));
@@ -67,7 +77,7 @@ pub(super) fn preflight_findings(status: &EnsembleHealth) -> Vec<Finding> {
     let is_serving = status.is_serving() && !status.is_standalone();
     if is_serving && tolerated_failures(status) == Some(0) {
         findings.push(error(
-            "the ensemble can't tolerate a failure",
+            message!("migrate.no_tolerance", "the ensemble can't tolerate a failure"),
             "each server is down for some seconds while it's replaced, and the others need a quorum",
             "start the servers that are down, or add one: an ensemble needs at least 3 voters",
         ));
@@ -81,7 +91,11 @@ pub(super) fn preflight_findings(status: &EnsembleHealth) -> Vec<Finding> {
     if versions.len() > 1 {
         let versions = versions.join("; ");
         findings.push(warning(
-            format!("Apache's servers have different versions: {versions}"),
+            message!(
+                "migrate.versions",
+                "Apache's servers have different versions: {versions}",
+                versions
+            ),
             "if something goes wrong, it's harder to find out why",
             "complete the upgrade first",
         ));
@@ -89,7 +103,11 @@ pub(super) fn preflight_findings(status: &EnsembleHealth) -> Vec<Finding> {
     let is_old = |version| parse_release(version).is_some_and(|release| release < OLDEST_SUPPORTED);
     for old in by_value(apache_versions.filter(|(version, _)| is_old(version))) {
         findings.push(error(
-            format!("Apache ZooKeeper {old} is too old"),
+            message!(
+                "migrate.too_old",
+                "Apache ZooKeeper {version} is too old",
+                version = old
+            ),
             "RooKeeper can join ensembles since version 3.5",
             "upgrade Apache's servers first, or replace all at once, with a short outage",
         ));

@@ -7,6 +7,7 @@ use roo_status::health::{Finding, error, note, warning};
 use roo_store::data_dir::DataDir;
 use roo_store::disk::{Disk, OsDisk};
 use roo_store::space::{FileSizes, SnapshotPlan, Volumes};
+use roo_units::message;
 use roo_units::size;
 
 use super::server_stats::ServerStats;
@@ -19,7 +20,7 @@ const MAX_FIGURE: u64 = 1 << 48;
 pub(super) fn findings(stats: &[ServerStats], config: Option<&ServerConfig>) -> Vec<Finding> {
     let Some(tree) = largest_tree(stats) else {
         return vec![note(
-            "the size of the data is unknown",
+            message!("migrate.unknown_size", "the size of the data is unknown"),
             "each server needs enough memory for all of it",
             "allow the word mntr in 4lw.commands.whitelist, or compare the size of the \
              newest snapshot with the memory",
@@ -36,8 +37,13 @@ pub(super) fn findings(stats: &[ServerStats], config: Option<&ServerConfig>) -> 
     let [memory, snapshots, logs] =
         [sizing.container, sizing.snapshot_space, sizing.log_space].map(|it| it >> 20);
     let mut findings = vec![note(
-        format!(
-            "each server needs {memory} MiB of memory, {snapshots} MiB of disk space for snapshots, and {logs} MiB for logs"
+        message!(
+            "migrate.sizes",
+            "each server needs {memory} MiB of memory, {snapshots} MiB of disk space for \
+             snapshots, and {logs} MiB for logs",
+            memory,
+            snapshots,
+            logs
         ),
         "all data is in memory; these sizes leave room for half as much again",
         format!(
@@ -47,10 +53,11 @@ pub(super) fn findings(stats: &[ServerStats], config: Option<&ServerConfig>) -> 
     if let Some(config) = config.filter(|it| it.data_dir.exists()) {
         if config.memory.limit < sizing.memory_limit {
             findings.push(warning(
-                format!(
-                    "znodes can use {} on this server, and take up to {}",
-                    size(config.max_tree_bytes()),
-                    size(tree.cost())
+                message!(
+                    "migrate.memory",
+                    "znodes can use {limit} on this server, and take up to {needed}",
+                    limit = size(config.max_tree_bytes()),
+                    needed = size(tree.cost())
                 ),
                 "at the limit, writes that add nodes or data are refused",
                 format!("set {setting}, if the machine has that much"),
@@ -106,11 +113,12 @@ fn disk_findings(
         let usable = volume
             .free
             .saturating_add(if is_purged { volume.used() } else { 0 });
-        let problem = format!(
-            "the disk of {} has room for {} instead of {}",
-            dir.display(),
-            size(usable),
-            size(needed)
+        let problem = message!(
+            "migrate.disk_space",
+            "the disk of {dir} has room for {usable} instead of {needed}",
+            dir = dir.display(),
+            usable = size(usable),
+            needed = size(needed)
         );
         let advice = "free some space, or enlarge the disk";
         if !volume.fits_snapshot() {
@@ -160,7 +168,7 @@ mod tests {
                 "each server needs 640 MiB of memory, 1792 MiB of disk space for snapshots, and 1152 MiB for logs"
             ]
         );
-        assert!(found[0].advice.contains("memoryLimitBytes=512M"));
+        assert!(found[0].advice.text.contains("memoryLimitBytes=512M"));
         assert_eq!(findings(&[stats(u64::MAX)], None).len(), 1);
     }
 

@@ -14,6 +14,8 @@ use roo_command::errors::{list_readable, node_failure};
 use roo_command::failure::Failure;
 use roo_command::terminal;
 use roo_status::health::{Finding, ServerReport, error, warning};
+use roo_units::message;
+use roo_units::message::Message;
 
 use super::server_stats::ServerStats;
 use crate::administration::link::ServerLink;
@@ -86,7 +88,11 @@ fn fall_back_to_digests(by_digest: Option<TreeComparison>, failure: &Failure) ->
         return TreeComparison {
             evidence: String::new(),
             findings: vec![error(
-                format!("the data can't be compared: {failure}"),
+                message!(
+                    "migrate.not_compared",
+                    "the data can't be compared: {failure}",
+                    failure
+                ),
                 "the servers may have different data",
                 format!("{advice}; or allow the word hash in 4lw.commands.whitelist"),
             )],
@@ -94,7 +100,11 @@ fn fall_back_to_digests(by_digest: Option<TreeComparison>, failure: &Failure) ->
     };
     TreeComparison {
         findings: vec![warning(
-            format!("the latest changes weren't compared: {failure}"),
+            message!(
+                "migrate.latest_not_compared",
+                "the latest changes weren't compared: {failure}",
+                failure
+            ),
             "servers only keep a digest for every 128th transaction",
             advice,
         )],
@@ -121,14 +131,16 @@ fn latest_common_digests(stats: &[ServerStats]) -> Option<(u64, Digests<'_>)> {
 fn digest_mismatch((zxid, digests): &(u64, Digests<'_>)) -> Option<Finding> {
     let groups: Vec<String> = digests.values().map(|names| names.join(", ")).collect();
     (groups.len() > 1).then(|| {
-        divergence_error(format!(
-            "the data of these servers differs at {zxid:#x}: {}",
-            groups.join(" | ")
+        divergence_error(message!(
+            "migrate.different_digests",
+            "the data of these servers differs at {zxid}: {groups}",
+            zxid = format!("{zxid:#x}"),
+            groups = groups.join(" | ")
         ))
     })
 }
 
-fn divergence_error(problem: String) -> Finding {
+fn divergence_error(problem: Message) -> Finding {
     error(
         problem,
         "clients see different data depending on the server",
@@ -169,17 +181,22 @@ async fn compare_all(links: &[ServerLink]) -> Result<TreeComparison, Failure> {
         )
         .await?;
         if !paths.is_empty() {
-            findings.push(divergence_error(format!(
-                "servers {} and {} have different data, for example at {}",
-                first.server.name,
-                other.server.name,
-                paths.join(", ")
+            findings.push(divergence_error(message!(
+                "migrate.different_data",
+                "servers {first} and {second} have different data, for example at {paths}",
+                first = first.server.name,
+                second = other.server.name,
+                paths = paths.join(", ")
             )));
         }
     }
     if let Some(why) = reference.unreadable {
         findings.push(warning(
-            format!("some data wasn't compared: {why}"),
+            message!(
+                "migrate.partly_compared",
+                "some data wasn't compared: {cause}",
+                cause = why
+            ),
             "it may differ between the servers",
             "log in as a superuser, for example with ROO_AUTH=digest:super:PASSWORD",
         ));
@@ -314,7 +331,8 @@ mod tests {
         servers[1] = server("2", &[(0x100, "z")]);
         let problem = digest_mismatch(&latest_common_digests(&servers).unwrap())
             .unwrap()
-            .problem;
+            .problem
+            .text;
         assert_eq!(
             problem,
             "the data of these servers differs at 0x100: 1, 3 | 2"

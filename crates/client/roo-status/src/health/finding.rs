@@ -1,7 +1,9 @@
 //! A finding of a health check: a problem, its consequence, and advice on fixing it. Findings sort
 //! by [`Severity`], errors first.
 
-use serde::Serialize;
+use roo_units::message::Message;
+use serde::ser::SerializeStruct as _;
+use serde::{Serialize, Serializer};
 
 use super::Rule;
 
@@ -22,31 +24,42 @@ impl Severity {
     }
 }
 
-/// A problem that a health check has found. Its texts are for display; code should match on `rule`
-/// and `server`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// A problem that a health check has found. Its texts are for display; code should match on
+/// `rule`, `server` and the ids of the messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The rule that found the problem; `None` for a command's own checks, as in `roo migrate`.
-    #[serde(skip)]
     pub rule: Option<Rule>,
     /// The [name](super::ServerReport::name) of the server, if the problem belongs to one.
-    #[serde(skip)]
     pub server: Option<String>,
     pub severity: Severity,
     /// What is wrong, and where. `roo status` and the console show only this.
-    pub problem: String,
+    pub problem: Message,
     /// Why it matters.
-    #[serde(rename = "why")]
-    pub consequence: String,
+    pub consequence: Message,
     /// What to do.
-    pub advice: String,
+    pub advice: Message,
+}
+
+/// The JSON has the three texts, and the id and the fields of the problem.
+impl Serialize for Finding {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_struct("Finding", 6)?;
+        object.serialize_field("severity", &self.severity)?;
+        object.serialize_field("problem", &self.problem.text)?;
+        object.serialize_field("why", &self.consequence.text)?;
+        object.serialize_field("advice", &self.advice.text)?;
+        object.serialize_field("id", &self.problem.id)?;
+        object.serialize_field("fields", &self.problem.fields)?;
+        object.end()
+    }
 }
 
 pub(super) fn finding(
     severity: Severity,
-    problem: impl Into<String>,
-    consequence: &str,
-    advice: impl Into<String>,
+    problem: impl Into<Message>,
+    consequence: impl Into<Message>,
+    advice: impl Into<Message>,
 ) -> Finding {
     Finding {
         rule: None,
@@ -59,20 +72,28 @@ pub(super) fn finding(
 }
 
 /// A finding with [`Severity::Error`].
-pub fn error(problem: impl Into<String>, consequence: &str, advice: impl Into<String>) -> Finding {
+pub fn error(
+    problem: impl Into<Message>,
+    consequence: impl Into<Message>,
+    advice: impl Into<Message>,
+) -> Finding {
     finding(Severity::Error, problem, consequence, advice)
 }
 
 /// A finding with [`Severity::Warning`].
 pub fn warning(
-    problem: impl Into<String>,
-    consequence: &str,
-    advice: impl Into<String>,
+    problem: impl Into<Message>,
+    consequence: impl Into<Message>,
+    advice: impl Into<Message>,
 ) -> Finding {
     finding(Severity::Warning, problem, consequence, advice)
 }
 
 /// A finding with [`Severity::Note`].
-pub fn note(problem: impl Into<String>, consequence: &str, advice: impl Into<String>) -> Finding {
+pub fn note(
+    problem: impl Into<Message>,
+    consequence: impl Into<Message>,
+    advice: impl Into<Message>,
+) -> Finding {
     finding(Severity::Note, problem, consequence, advice)
 }

@@ -1,25 +1,45 @@
 //! Groups the health findings that several servers have in common, so that each is explained once.
 
-use serde::Serialize;
+use roo_units::message::Message;
+use serde::{Serialize, Serializer};
+use serde_json::json;
 
-use super::{Finding, Rule, Severity, server_names};
+use super::rules::named_servers;
+use super::{Finding, Rule, Severity};
+
+/// The field with which a problem begins if it's also grammatical for several servers.
+const SERVERS: &str = "servers";
 
 /// Findings with the same rule, severity, consequence and advice.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FindingGroup {
     /// See [`Finding::rule`].
-    #[serde(skip)]
     pub rule: Option<Rule>,
     /// The names of the affected servers; empty if the problem belongs to no single server.
     pub servers: Vec<String>,
     pub severity: Severity,
     /// What is wrong: one sentence for all servers, or one for each. Never empty.
-    pub problems: Vec<String>,
+    pub problems: Vec<Message>,
     /// Why it matters.
-    #[serde(rename = "why")]
-    pub consequence: String,
+    pub consequence: Message,
     /// What to do.
-    pub advice: String,
+    pub advice: Message,
+}
+
+/// The JSON has the texts, and under `messages` the same with their ids and fields.
+impl Serialize for FindingGroup {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (problems, why, advice) = (&self.problems, &self.consequence, &self.advice);
+        let object = json!({
+            "servers": self.servers,
+            "severity": self.severity,
+            "problems": Vec::from_iter(problems.iter().map(|it| &it.text)),
+            "why": why.text,
+            "advice": advice.text,
+            "messages": { "problems": problems, "why": why, "advice": advice },
+        });
+        object.serialize(serializer)
+    }
 }
 
 /// Groups findings. The groups are ordered by their first finding.
@@ -33,7 +53,8 @@ pub fn group(findings: &[Finding]) -> Vec<FindingGroup> {
     };
     let merge = |(first, all): (&Finding, Vec<&Finding>)| {
         let has_same_text = |a: &Finding, b: &Finding| {
-            strip_server_prefix(a).is_some_and(|rest| strip_server_prefix(b) == Some(rest))
+            let rest = a.problem.text_after(SERVERS);
+            rest.is_some() && rest == b.problem.text_after(SERVERS)
         };
         let by_text = partition(all.iter().copied(), has_same_text).into_iter();
         FindingGroup {
@@ -77,21 +98,14 @@ fn servers<'a>(findings: &[&'a Finding]) -> Vec<&'a str> {
     names
 }
 
-/// The text of a problem after its prefix `server NAME`. `None` if it has no such prefix, or if the
-/// text wouldn't be grammatical after the names of several servers.
-fn strip_server_prefix(finding: &Finding) -> Option<&str> {
-    let rest = finding.problem.strip_prefix("server ")?;
-    rest.strip_prefix(finding.server.as_deref()?)
-        .filter(|it| it.starts_with(':') || it.starts_with(" can't "))
-}
-
 /// One sentence for problems that differ only in the server's name.
-fn merged_sentence(first: &Finding, all: &[&Finding]) -> String {
+fn merged_sentence(first: &Finding, all: &[&Finding]) -> Message {
     let names = servers(all);
-    match strip_server_prefix(first).filter(|_| names.len() > 1) {
-        None => first.problem.clone(),
-        Some(rest) => format!("{}{rest}", server_names(names)),
-    }
+    let merged = match names.len() {
+        0 | 1 => None,
+        _ => first.problem.with_beginning(SERVERS, &named_servers(names)),
+    };
+    merged.unwrap_or_else(|| first.problem.clone())
 }
 
 #[cfg(test)]
@@ -103,7 +117,8 @@ mod tests {
 
     fn problems(servers: Vec<ServerReport>) -> Vec<Vec<String>> {
         let groups = group(&status(servers).findings);
-        groups.into_iter().map(|group| group.problems).collect()
+        let texts = |group: FindingGroup| group.problems.into_iter().map(|it| it.text).collect();
+        groups.into_iter().map(texts).collect()
     }
 
     fn with_free_mib(id: i64, mib: u64) -> ServerReport {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use roo_proto::ids::ServerId;
+use roo_units::message::Message;
 
 use crate::probe::{ProbeError, ProbeErrorKind, ProbedStatus, is_stalled};
 use crate::responses::Diagnosis;
@@ -64,7 +65,7 @@ pub enum NoDetails {
     /// Opening a session would wait for a stalled disk.
     StalledDisk,
     /// The server rejected the request, or the request failed. Contains the reason.
-    Refused(String),
+    Refused(Message),
 }
 
 impl ServerReport {

@@ -1,10 +1,9 @@
 //! The health rules. To add one, give it a name in [`Rule`] and a row in `RULES`. `roo status`,
 //! `roo doctor`, `roo migrate` and the console then show what it finds.
 //!
-//! When a finding concerns one server, begin its `problem` text with `server NAME`, and keep
-//! server-specific values out of its `advice`. Then [`group`](super::group()) can merge the
-//! findings that several servers have in common. They become one sentence if the name is followed
-//! by a colon or by `can't`.
+//! Write a finding's texts with `message!`, and keep server-specific values out of its `advice`.
+//! Then [`group`](super::group()) can merge the findings that several servers have in common. They
+//! become one sentence if the `problem` begins with the field `servers`.
 //!
 //! The rules for a server's resources are in this file. The others are in `availability`, `damage`,
 //! `consistency` and `timelines`.
@@ -16,12 +15,15 @@ mod timelines;
 
 use std::collections::BTreeSet;
 
-use roo_units::{HOUR_MS, count, duration, size};
+use roo_units::message::{Field, Message, servers};
+use roo_units::{HOUR_MS, count, duration, message, size};
 
 use super::finding::{Finding, Severity, error, finding, note, warning};
 use super::{NoDetails, ServerReport, View};
+use crate::expiration::Expiration;
 use crate::responses::Diagnosis;
 use crate::status::{Disk, Peer, Role, ServerStatus, TreeMemory};
+pub(super) use consistency::named_servers;
 pub use consistency::{DifferingSettings, by_value, differing_settings, server_names};
 
 /// Free space below both of these limits is an error, because any other program could use it up.
@@ -39,7 +41,6 @@ const LAG_WARNING_MS: u64 = 3_000;
 const BACKUP_ERROR_MS: u64 = 600_000;
 /// The number of log lines that a finding quotes.
 const QUOTED_LINES: usize = 3;
-const AFTER_EXPIRATION: &str = "new TLS connections that depend on it fail once it has expired";
 
 /// The cause of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,44 +239,68 @@ pub(super) fn apply(rules: &[(Rule, Check)], view: &View<'_>) -> Vec<Finding> {
 }
 
 fn log_disk(server: &Server<'_>) -> Option<Finding> {
-    disk_space(server, "log", server.status.log_disk?)
+    disk_space(
+        server,
+        &message!("files.log", "log"),
+        server.status.log_disk?,
+    )
 }
 
 fn snapshot_disk(server: &Server<'_>) -> Option<Finding> {
     let is_separate = |disk: &Disk| Some(*disk) != server.status.log_disk;
     let disk = server.status.snapshot_disk.filter(is_separate)?;
-    disk_space(server, "snapshot", disk)
+    disk_space(server, &message!("files.snapshot", "snapshot"), disk)
 }
 
-fn disk_space(server: &Server<'_>, files: &str, disk: Disk) -> Option<Finding> {
+fn disk_space(server: &Server<'_>, files: &Message, disk: Disk) -> Option<Finding> {
     let percent = disk.free_bytes.saturating_mul(100) / disk.total_bytes.max(1);
     let is_error = disk.free_bytes < DISK_ERROR_BYTES && percent < DISK_ERROR_PERCENT;
     if availability::disk_full(server).is_some() {
         return None;
     }
-    let (name, free) = (server.name, size(disk.free_bytes));
+    let (servers, free) = (servers(&[server.name]), size(disk.free_bytes));
     let (problem, consequence) = match disk.shortage_bytes {
         0 if percent >= DISK_WARNING_PERCENT => return None,
         0 => (
-            format!(
-                "server {name}: the {files} disk should have {} free ({DISK_WARNING_PERCENT} %), but has only {free}",
-                size(disk.total_bytes.saturating_mul(DISK_WARNING_PERCENT) / 100)
+            message!(
+                "disk_space.low",
+                "{servers}: the {files} disk should have {wanted} free ({percent} %), but has only \
+                 {free}",
+                servers,
+                files,
+                wanted = size(disk.total_bytes.saturating_mul(DISK_WARNING_PERCENT) / 100),
+                percent = DISK_WARNING_PERCENT,
+                free
             ),
-            "a server can't accept writes once its disk is full",
+            message!(
+                "disk_space.low_why",
+                "a server can't accept writes once its disk is full"
+            ),
         ),
         bytes => (
-            format!(
-                "server {name}: the {files} disk needs {} of free space, but has only {free}",
-                size(disk.free_bytes.saturating_add(bytes))
+            message!(
+                "disk_space.short",
+                "{servers}: the {files} disk needs {needed} of free space, but has only {free}",
+                servers,
+                files,
+                needed = size(disk.free_bytes.saturating_add(bytes)),
+                free
             ),
-            "the server will keep fewer snapshots and logs, or stop if it is not allowed to remove any",
+            message!(
+                "disk_space.short_why",
+                "the server will keep fewer snapshots and logs, or stop if it is not allowed to \
+                 remove any"
+            ),
         ),
     };
     Some(finding(
         Severity::error_if(is_error),
         problem,
         consequence,
-        "free up space or enlarge the disk; autopurge.snapRetainCount limits old snapshots",
+        message!(
+            "disk_space.advice",
+            "free up space or enlarge the disk; autopurge.snapRetainCount limits old snapshots"
+        ),
     ))
 }
 
@@ -285,26 +310,54 @@ fn memory(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
         limit_bytes,
         advised_limit_bytes,
     } = status.tree_memory.filter(TreeMemory::is_almost_full)?;
+    let servers = servers(&[name]);
     let mib = advised_limit_bytes.div_ceil(1 << 20);
     let (used, limit) = (size(used_bytes), size(limit_bytes));
     Some(finding(
         Severity::error_if(used_bytes > limit_bytes / 100 * MEMORY_ERROR_PERCENT),
-        format!(
-            "server {name}: znodes use {used} of the {limit} allowed; for more room, set memoryLimitBytes={mib}M"
+        message!(
+            "memory",
+            "{servers}: znodes use {used} of the {limit} allowed; for more room, set \
+             memoryLimitBytes={mib}M",
+            servers,
+            used,
+            limit,
+            mib
         ),
-        "at the limit, writes that add nodes or data are refused",
-        "delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes",
+        message!(
+            "memory.why",
+            "at the limit, writes that add nodes or data are refused"
+        ),
+        message!(
+            "memory.advice",
+            "delete nodes (roo du shows the largest subtrees), or raise memoryLimitBytes"
+        ),
     ))
 }
 
 /// Only a warning, because the servers are healthy, and the node may have no sequential children.
 fn sequence_numbers(view: &View<'_>) -> Vec<Finding> {
     let used = view.statuses().filter_map(|it| it.longest_sequence).max();
-    Vec::from_iter(used.map(|used| warning(
-        format!("a node has used {} % of its sequence numbers", (u64::from(used) * 100) >> 31),
-        "beyond 100 %, a lock below that node can have two holders, and a queue loses its order",
-        "find the node with `roo events`; stop the applications that use it, delete it, and start them again",
-    )))
+    let Some(percent) = used.map(|used| (u64::from(used) * 100) >> 31) else {
+        return Vec::new();
+    };
+    vec![warning(
+        message!(
+            "sequence_numbers",
+            "a node has used {percent} % of its sequence numbers",
+            percent
+        ),
+        message!(
+            "sequence_numbers.why",
+            "beyond 100 %, a lock below that node can have two holders, and a queue loses its \
+             order"
+        ),
+        message!(
+            "sequence_numbers.advice",
+            "find the node with `roo events`; stop the applications that use it, delete it, and \
+             start them again"
+        ),
+    )]
 }
 
 fn slow_syncs(
@@ -319,27 +372,67 @@ fn slow_syncs(
         .syncs?
         .p99_ms
         .filter(|ms| *ms > SLOW_SYNC_MS && !report.is_stalled())?;
+    let servers = servers(&[name]);
     let problem = match status.slow_sync_ms {
-        Some(ms) => format!("server {name}: disk syncs take {ms} ms"),
-        None => format!("server {name}: the slowest 1 % of disk syncs take {ms} ms or more"),
+        Some(ms) => message!(
+            "slow_syncs.most",
+            "{servers}: disk syncs take {ms} ms",
+            servers,
+            ms
+        ),
+        None => message!(
+            "slow_syncs.some",
+            "{servers}: the slowest 1 % of disk syncs take {ms} ms or more",
+            servers,
+            ms
+        ),
     };
     Some(finding(
         Severity::error_if(status.slow_sync_ms.is_some()),
         problem,
-        "every write waits for a sync on a majority of the servers",
-        "put dataLogDir on a fast disk that nothing else uses",
+        message!(
+            "slow_syncs.why",
+            "every write waits for a sync on a majority of the servers"
+        ),
+        message!(
+            "slow_syncs.advice",
+            "put dataLogDir on a fast disk that nothing else uses"
+        ),
     ))
 }
 
 fn replication_lag(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let ensemble = status.ensemble.as_ref()?;
     let ms = ensemble.lag_ms;
-    (ms >= LAG_WARNING_MS).then(|| finding(
-Severity::error_if(ensemble.not_ready_reason.is_some()),
-format!("server {name} is {} behind the leader", duration(ms)),
-"its reads are that stale, and its clients' writes and new connections wait that long",
-"wait until the burst of writes has passed; if the lag keeps growing, write less, or give this server a faster link or disk",
-))
+    if ms < LAG_WARNING_MS {
+        return None;
+    }
+    Some(finding(
+        Severity::error_if(ensemble.not_ready_reason.is_some()),
+        message!(
+            "replication_lag",
+            "server {server} is {time} behind the leader",
+            server = name,
+            time = duration(ms)
+        ),
+        message!(
+            "replication_lag.why",
+            "its reads are that stale, and its clients' writes and new connections wait that long"
+        ),
+        message!(
+            "replication_lag.advice",
+            "wait until the burst of writes has passed; if the lag keeps growing, write less, or \
+             give this server a faster link or disk"
+        ),
+    ))
+}
+
+fn expiration(severity: Severity, problem: Message, expiration: &Expiration) -> Finding {
+    let consequence = message!(
+        "expiration.why",
+        "new TLS connections that depend on it fail once it has expired"
+    );
+    finding(severity, problem, consequence, expiration.advice())
 }
 
 fn server_expirations(view: &View<'_>) -> Vec<Finding> {
@@ -348,11 +441,15 @@ fn server_expirations(view: &View<'_>) -> Vec<Finding> {
         let due = status.expirations.iter().filter(|it| it.is_due());
         findings.extend(due.map(|it| Finding {
             server: Some(name.into()),
-            ..finding(
+            ..expiration(
                 Severity::error_if(it.is_urgent()),
-                format!("server {name}: {it}"),
-                AFTER_EXPIRATION,
-                &it.remedy,
+                message!(
+                    "expiration.on_server",
+                    "{servers}: {problem}",
+                    servers = servers(&[name]),
+                    problem = it.problem()
+                ),
+                it,
             )
         }));
     }
@@ -367,20 +464,25 @@ fn ensemble_expirations(view: &View<'_>) -> Vec<Finding> {
     let mut seen = BTreeSet::new();
     all.into_iter()
         .filter(|it| seen.insert(&it.what))
-        .map(|it| warning(it.to_string(), AFTER_EXPIRATION, &it.remedy))
+        .map(|it| expiration(Severity::Warning, it.problem(), it))
         .collect()
 }
 
 fn trust_advice(view: &View<'_>) -> Vec<Finding> {
-    let consequence =
-        "leaked credentials can let an attacker in, and lost or expired ones can lock you out";
+    let consequence = message!(
+        "trust.why",
+        "leaked credentials can let an attacker in, and lost or expired ones can lock you out"
+    );
     let mut seen = BTreeSet::new();
     view.diagnoses()
         .flat_map(|it| &it.trust_advice)
         .filter(|it| seen.insert(&it.problem))
-        .map(|it| match it.is_warning {
-            true => warning(&it.problem, consequence, &it.remedy),
-            false => note(&it.problem, consequence, &it.remedy),
+        .map(|it| {
+            let problem = message!("trust", "{problem}", problem = it.problem);
+            match it.is_warning {
+                true => warning(problem, consequence.clone(), &it.remedy),
+                false => note(problem, consequence.clone(), &it.remedy),
+            }
         })
         .collect()
 }
@@ -391,19 +493,29 @@ fn backup(server: &Server<'_>) -> Option<Finding> {
     let is_old = backup.age_ms > BACKUP_ERROR_MS;
     let broken_ms = backup.failing_ms.or(is_old.then_some(backup.age_ms))?;
     let why = match server.report.details() {
-        Some(details) => details.diagnosis.backup_failure.as_deref(),
-        None => Some("see its log or run roo doctor"),
+        Some(details) => details.diagnosis.backup_failure.as_ref().map(Message::from),
+        None => Some(message!(
+            "see_log.or_doctor",
+            "see its log or run roo doctor"
+        )),
     };
     Some(finding(
         Severity::error_if(broken_ms >= BACKUP_ERROR_MS),
-        format!(
-            "server {}: the continuous backup has been failing for {}: {}",
-            server.name,
-            duration(broken_ms),
-            why.unwrap_or("see its log")
+        message!(
+            "backup",
+            "{servers}: the continuous backup has been failing for {time}: {cause}",
+            servers = servers(&[server.name]),
+            time = duration(broken_ms),
+            cause = why.unwrap_or_else(|| message!("see_log", "see its log"))
         ),
-        "if the ensemble's data is lost or deleted now, the latest changes can't be restored",
-        "fix the backup storage, or correct backup.url or the credentials",
+        message!(
+            "backup.why",
+            "if the ensemble's data is lost or deleted now, the latest changes can't be restored"
+        ),
+        message!(
+            "backup.advice",
+            "fix the backup storage, or correct backup.url or the credentials"
+        ),
     ))
 }
 
@@ -412,9 +524,21 @@ fn open_files(Server { name, report, .. }: &Server<'_>) -> Option<Finding> {
     let (open, max) = (diagnosis.open_files, diagnosis.max_open_files);
     (open.saturating_mul(10) > max.saturating_mul(8)).then(|| {
         error(
-            format!("server {name} has {open} open files; the limit is {max}"),
-            "each connection needs a file descriptor; at the limit, new clients are refused",
-            "raise the limit (LimitNOFILE in the systemd unit, or ulimit -n)",
+            message!(
+                "open_files",
+                "server {server} has {open} open files; the limit is {max}",
+                server = name,
+                open,
+                max
+            ),
+            message!(
+                "open_files.why",
+                "each connection needs a file descriptor; at the limit, new clients are refused"
+            ),
+            message!(
+                "open_files.advice",
+                "raise the limit (LimitNOFILE in the systemd unit, or ulimit -n)"
+            ),
         )
     })
 }
@@ -430,23 +554,42 @@ fn logged_errors(server: &Server<'_>) -> Option<Finding> {
     let mut distinct = errors.clone();
     distinct.dedup();
     let latest = distinct.rchunks(QUOTED_LINES).next()?.join("; ");
-    let (name, errors) = (server.name, count(errors.len(), "error"));
+
     Some(warning(
-        format!("server {name} has logged {errors} in the last hour; the latest: {latest}"),
-        "an operation has failed on the server",
-        "follow the advice in each message; see the log for earlier errors",
+        message!(
+            "logged_errors", "server {server} has logged {some} in the last hour; the latest: \
+                              {latest}",
+            server = server.name, errors = errors.len(), latest; some = count(errors.len(), "error")
+        ),
+        message!("logged_errors.why", "an operation has failed on the server"),
+        message!(
+            "logged_errors.advice",
+            "follow the advice in each message; see the log for earlier errors"
+        ),
     ))
 }
 
 fn exposure(server: &Server<'_>) -> Option<Finding> {
     let diagnosis = &server.report.details()?.diagnosis;
-    let (name, open) = (server.name, diagnosis.exposures.join("; "));
-    let remedy = diagnosis.exposure_remedy.as_deref();
+    let plain = || diagnosis.exposures.iter().map(Message::from).collect();
+    let open = diagnosis.exposure_messages.clone().unwrap_or_else(plain);
+    let plain = || diagnosis.exposure_remedy.as_ref().map(Message::from);
+    let remedy = diagnosis.exposure_remedy_message.clone().or_else(plain);
     (!open.is_empty()).then(|| {
         warning(
-            format!("server {name}: open to unauthorized access: {open}"),
-            "only ACLs and firewalls protect the data",
-            remedy.unwrap_or("change these settings, and restart the server"),
+            message!(
+                "exposure",
+                "{servers}: open to unauthorized access: {open}",
+                servers = servers(&[server.name]),
+                open = Field::list(&open)
+            ),
+            message!("exposure.why", "only ACLs and firewalls protect the data"),
+            remedy.unwrap_or_else(|| {
+                message!(
+                    "exposure.advice",
+                    "change these settings, and restart the server"
+                )
+            }),
         )
     })
 }
@@ -460,18 +603,33 @@ fn session_passwords(view: &View<'_>) -> Vec<Finding> {
     });
     let remedy = match affected.clone().next().map(|server| server.status.role) {
         None => return Vec::new(),
-        Some(Role::Standalone) => "set secretSessionPasswords=true and restart the server",
+        Some(Role::Standalone) => message!(
+            "session_passwords.standalone",
+            "set secretSessionPasswords=true and restart the server"
+        ),
         Some(_) => {
-            "run RooKeeper on all members, and remove secretSessionPasswords=false if it's set"
+            message!(
+                "session_passwords.ensemble",
+                "run RooKeeper on all members, and remove secretSessionPasswords=false if it's set"
+            )
         }
     };
-    let names = server_names(affected.map(|server| server.name));
+    let names = named_servers(affected.map(|server| server.name));
     vec![note(
-        format!("session passwords on {names} can be derived from the session ids"),
-        "a client that can read an ephemeral node can take over the session of its owner",
-        format!(
+        message!(
+            "session_passwords",
+            "session passwords on {servers} can be derived from the session ids",
+            servers = names
+        ),
+        message!(
+            "session_passwords.why",
+            "a client that can read an ephemeral node can take over the session of its owner"
+        ),
+        message!(
+            "session_passwords.advice",
             "unless you need to be able to roll back to Apache ZooKeeper, {remedy}. Existing \
-                 sessions are kept"
+             sessions are kept",
+            remedy
         ),
     )]
 }
@@ -483,15 +641,41 @@ fn no_details(view: &View<'_>) -> Vec<Finding> {
     let explain = |reason: &NoDetails| {
         let (reason, advice) = match reason {
             NoDetails::NoLeader => (
-                "a server without a leader doesn't accept sessions",
-                "solve the other problems first, and run this again once the ensemble has a leader",
+                message!(
+                    "no_details.no_leader",
+                    "a server without a leader doesn't accept sessions"
+                ),
+                message!(
+                    "no_details.no_leader_advice",
+                    "solve the other problems first, and run this again once the ensemble has a \
+                     leader"
+                ),
             ),
-            NoDetails::StalledDisk => ("a disk is stalled", "run this again once it responds"),
-            NoDetails::Refused(why) => (&**why, "follow the advice above, and run this again"),
+            NoDetails::StalledDisk => (
+                message!("no_details.stalled", "a disk is stalled"),
+                message!(
+                    "no_details.stalled_advice",
+                    "run this again once it responds"
+                ),
+            ),
+            NoDetails::Refused(why) => (
+                why.clone(),
+                message!(
+                    "no_details.advice",
+                    "follow the advice above, and run this again"
+                ),
+            ),
         };
         note(
-            format!("clocks, settings, open files and errors weren't checked: {reason}"),
-            "there may be problems that this report doesn't show",
+            message!(
+                "no_details",
+                "clocks, settings, open files and errors weren't checked: {reason}",
+                reason
+            ),
+            message!(
+                "unchecked.why",
+                "there may be problems that this report doesn't show"
+            ),
             advice,
         )
     };

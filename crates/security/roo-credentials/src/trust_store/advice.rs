@@ -3,6 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use roo_tls::describe;
+use roo_units::message;
+use roo_units::message::Message;
 
 use super::{Report, TrustStore};
 
@@ -12,9 +14,9 @@ const ROTATE: &str = "replace the CA, starting with `roo cert rotate begin`";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiration {
     /// Such as "the certificate of the client app".
-    pub what: String,
+    pub what: Message,
     pub at: SystemTime,
-    pub remedy: String,
+    pub remedy: Message,
 }
 
 /// A finding for `roo doctor`.
@@ -42,10 +44,17 @@ impl Report {
                 .split_inclusive("-----END CERTIFICATE-----")
                 .flat_map(describe);
             found.extend(chain.min_by_key(|it| it.valid.to).map(|it| Expiration {
-                what: format!("the ensemble's CA {} ({})", ca.generation, it.subject),
+                what: message!(
+                    "certificate.ensemble_ca",
+                    "the ensemble's CA {generation} ({subject})",
+                    generation = ca.generation,
+                    subject = it.subject
+                ),
                 at: it.valid.to,
-                remedy:
-                    "replace it with `roo cert rotate begin` and `roo cert rotate finish`".into(),
+                remedy: message!(
+                    "renew.rotate",
+                    "replace it with `roo cert rotate begin` and `roo cert rotate finish`"
+                ),
             }));
         }
         for mut certificates in registry.clients_by_subject().into_values() {
@@ -57,23 +66,37 @@ impl Report {
                 let name = client.name();
                 let (what, remedy) = if age == 0 {
                     (
-                        "certificate",
-                        format!(
-                            "run `roo cert renew` with its .pem file on a host, or `roo cert revoke '{name}'` if it isn't needed"
+                        message!(
+                            "certificate.client",
+                            "the certificate of the client {client}",
+                            client = name
+                        ),
+                        message!(
+                            "renew.command",
+                            "run `roo cert renew` with its .pem file on a host, or `roo cert \
+                             revoke '{client}'` if it isn't needed",
+                            client = name
                         ),
                     )
                 } else if last_used == Some(age) || connections.contains_key(id) {
-                    ("old certificate", "it has been renewed, but the client must still get the new files and restart".into())
+                    (
+                        message!(
+                            "certificate.old",
+                            "the old certificate of the client {client}",
+                            client = name
+                        ),
+                        message!(
+                            "renew.deploy",
+                            "it has been renewed, but the client must still get the new files and \
+                             restart"
+                        ),
+                    )
                 } else {
                     continue;
                 };
                 let at =
                     UNIX_EPOCH + Duration::from_millis(client.expires_at.try_into().unwrap_or(0));
-                found.push(Expiration {
-                    what: format!("the {what} of the client {name}"),
-                    at,
-                    remedy,
-                });
+                found.push(Expiration { what, at, remedy });
             }
         }
         found

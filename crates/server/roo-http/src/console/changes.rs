@@ -13,6 +13,7 @@ use roo_server::access::Principal;
 use roo_server::admin::command::{AuthorizeError, Command, SESSION_KILL, SNAPSHOT_BEGIN};
 use roo_state::access::permits;
 use roo_telemetry::audit::line::Outcome;
+use roo_units::message;
 use serde::{Deserialize, Serialize};
 
 use super::tree::{Stat, find};
@@ -45,27 +46,25 @@ impl From<roo_client::Error> for ConsoleError {
             ErrorKind::NodeExists => Self::Exists,
             ErrorKind::BadVersion | ErrorKind::NotEmpty => Self::ConcurrentChange,
             ErrorKind::NoAuth => Self::MayNotChange,
-            ErrorKind::BadArguments(why) => Self::Invalid(format!("This isn't possible: {why}.")),
+            ErrorKind::BadArguments(why) => Self::Invalid(format!("This isn't possible: {why}.").into()),
             ErrorKind::InvalidAcl => Self::Invalid(
                 "The ACL is invalid. It needs at least one entry, and each entry needs a known scheme \
                  and an ID in that scheme's format."
                     .into(),
             ),
-            ErrorKind::QuotaExceeded => Self::Invalid("This would exceed a quota.".into()),
+            ErrorKind::QuotaExceeded => Self::Invalid(message!("error.quota", "This would exceed a quota.")),
             ErrorKind::Unreachable(_) | ErrorKind::NotReadOnly => Self::Failed(
-                "Nothing was changed: this server can't serve clients at the moment. See the \
-                 Ensemble page."
-                    .into(),
+                message!("error.not_serving", "Nothing was changed: this server can't serve clients at the \
+         moment. See the Ensemble page."),
             ),
             ErrorKind::ConnectionLoss | ErrorKind::TimedOut => Self::Failed(
-                "The request timed out, so the change may or may not have been applied. Check \
-                 before you try again."
-                    .into(),
+                message!("error.timeout", "The request timed out, so the change may or may not have \
+         been applied. Check before you try again."),
             ),
             _ => Self::Failed(format!(
                 "The server rejected the request: {}.",
                 error.reason()
-            )),
+            ).into()),
         }
     }
 }
@@ -197,9 +196,10 @@ impl Console {
         let tree = &state.tree;
         let root = find(&state, principal, path)?;
         if root == state.root() || path == "/zookeeper" || path.starts_with("/zookeeper/") {
-            return Err(ConsoleError::Invalid(
-                "This node is reserved for the servers.".into(),
-            ));
+            return Err(ConsoleError::Invalid(message!(
+                "error.reserved",
+                "This node is reserved for the servers."
+            )));
         }
         if tree.descendant_totals(root).0 > MAX_DELETED_NODES {
             return Err(too_many_nodes());
@@ -245,9 +245,10 @@ impl Console {
             .authorize(command, principal, SessionId(0), &line);
         checked.map_err(|error| match error {
             AuthorizeError::Refused(refusal) => ConsoleError::CommandRefused(refusal),
-            AuthorizeError::AuditStuck => {
-                ConsoleError::Failed("The audit log can't be written: see the server's log.".into())
-            }
+            AuthorizeError::AuditStuck => ConsoleError::Failed(message!(
+                "error.audit_log",
+                "The audit log can't be written: see the server's log."
+            )),
         })?;
         principal.audit(&self.shared, SessionId(0), &line, Outcome::Invoked);
         Ok(())
@@ -274,8 +275,12 @@ impl Console {
 }
 
 fn too_many_nodes() -> ConsoleError {
-    let text = "There are too many nodes to delete them at once. Delete smaller parts, or use roo deleteall.";
-    ConsoleError::Invalid(text.into())
+    let text = message!(
+        "error.too_many_nodes",
+        "There are too many nodes to delete them at once. Delete smaller parts, or use roo \
+         deleteall."
+    );
+    ConsoleError::Invalid(text)
 }
 
 /// Replaces an empty ACL with the open ACL. Both allow everything, but the server rejects a create

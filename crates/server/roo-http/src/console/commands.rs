@@ -131,8 +131,9 @@ impl Console {
         user: &Principal,
         certificate: Option<&Login>,
     ) -> Result<String, ConsoleError> {
-        let invalid =
-            |name| ConsoleError::Invalid(format!("the argument {name} is missing or invalid"));
+        let invalid = |name| {
+            ConsoleError::Invalid(format!("the argument {name} is missing or invalid").into())
+        };
         if name == CHANGE_COMMAND {
             let change = arguments
                 .get("change")
@@ -148,7 +149,7 @@ impl Console {
             )
             .await;
             return Ok(json(
-                &changed.map_err(|it| ConsoleError::Failed(it.to_string()))?,
+                &changed.map_err(|it| ConsoleError::Failed(it.to_string().into()))?,
             ));
         }
         if name == "events" {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use roo_config::keys::hint_if_unknown;
 use roo_status::health::{Details, NoDetails, ServerReport};
+use roo_units::message;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -57,8 +58,10 @@ impl Diagnoses {
             let details = self.0.get(&report.name).map(|(_, it)| it.clone());
             report.details = Some(details.ok_or_else(|| {
                 let name = &report.name;
-                NoDetails::Refused(format!(
-                    "server {name} doesn't send them to the console; run roo doctor"
+                NoDetails::Refused(message!(
+                    "no_details.not_sent",
+                    "server {server} doesn't send them to the console; run roo doctor",
+                    server = name
                 ))
             }));
         }

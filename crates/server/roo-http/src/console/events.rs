@@ -1,7 +1,9 @@
 //! The events of all servers, merged by time, for the console and `roo events`.
 
+use roo_config::keys::UNKNOWN_KEY;
 use roo_server::access::{Principal, Right};
 use roo_status::events::{Event, Filter, Timeline};
+use roo_units::message::Message;
 
 use super::Console;
 use super::diagnoses::HIDDEN_KEY;
@@ -9,12 +11,13 @@ use super::peer_query::PeerQuery;
 
 /// Removes the key's name from a warning about an unknown configuration key, because the name may
 /// be a password that ended up on a line of its own.
-fn redact_unknown_key(mut text: String) -> String {
-    const MARK: &str = "unknown key ";
-    if let Some(at) = text.find(MARK) {
-        text.replace_range(at + MARK.len().., HIDDEN_KEY);
+///
+/// These warnings have no id, and are also in the files of earlier versions, so this goes by the text.
+fn redact_unknown_key(message: Message) -> Message {
+    match message.text.split_once(UNKNOWN_KEY) {
+        Some((origin, _)) => format!("{origin}{UNKNOWN_KEY}{HIDDEN_KEY}").into(),
+        None => message,
     }
-    text
 }
 
 impl Console {
@@ -24,7 +27,7 @@ impl Console {
         let events = self.shared.events.find(|it| filter.matches(it)).into_iter();
         let events = events.map(|it| Event {
             server,
-            text: redact_unknown_key(it.text),
+            message: redact_unknown_key(it.message),
             ..it
         });
         Timeline {
@@ -90,6 +93,6 @@ mod tests {
     #[test]
     fn warnings_do_not_name_unknown_keys() {
         let shown = redact_unknown_key("zoo.cfg:2: unknown key hunter2".into());
-        assert_eq!(shown, "zoo.cfg:2: unknown key ***");
+        assert_eq!(shown, "zoo.cfg:2: unknown key ***".into());
     }
 }

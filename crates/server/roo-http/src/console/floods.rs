@@ -12,7 +12,7 @@ use roo_server::shared::Shared;
 use roo_server::shared::sampler::{Load, Sampler, Source};
 use roo_status::events::{Event, Kind, Level};
 use roo_telemetry::event_log::event;
-use roo_units::duration;
+use roo_units::{duration, message};
 use serde::Serialize;
 
 /// The time over which rates are compared, in ms.
@@ -83,14 +83,16 @@ impl FloodDetector {
             })
         };
         for (host, flood) in self.floods.extract_if(has_ended) {
-            let text = format!(
-                "the heavy load from {host} ended after about {} and {:.0} requests",
-                duration(began.millis_since(flood.began)),
-                flood.total.reads + flood.total.writes
+            let message = message!(
+                "flood_ended",
+                "the heavy load from {host} ended after about {time} and {requests} requests",
+                host,
+                time = duration(began.millis_since(flood.began)),
+                requests = format!("{:.0}", flood.total.reads + flood.total.writes)
             );
             shared.events.record(Event {
                 at: shared.clock.wall_at(began).0,
-                text,
+                message,
                 ..flood.first_event
             });
         }
@@ -134,15 +136,20 @@ fn describe(shared: &Shared, busiest: &ConnectionInfo, rate: &Load) -> Event {
         busiest.address,
         &busiest.details(shared).map(|it| it.ids).unwrap_or_default(),
     );
-    let text = format!(
-        "heavy load from {host}: {:.0} reads, {:.0} writes and {:.1} MB a second, led by session {session} of {client}",
-        rate.reads,
-        rate.writes,
-        rate.bytes / 1e6
+    let message = message!(
+        "flood",
+        "heavy load from {host}: {reads} reads, {writes} writes and {megabytes} MB a second, led \
+         by session {session} of {client}",
+        host,
+        reads = format!("{:.0}", rate.reads),
+        writes = format!("{:.0}", rate.writes),
+        megabytes = format!("{:.1}", rate.bytes / 1e6),
+        session,
+        client
     );
     Event {
         session: Some(session.to_string()),
-        ..event(Kind::Flood, Level::Info, text)
+        ..event(Kind::Flood, Level::Info, message)
     }
 }
 

@@ -107,7 +107,7 @@ impl Console {
     ) -> Result<HotSpots, ConsoleError> {
         if root.len() > PATH_BYTES || !path::is_valid(root) {
             let text = format!("This isn't a path of at most {PATH_BYTES} bytes.");
-            return Err(ConsoleError::Invalid(text));
+            return Err(ConsoleError::Invalid(text.into()));
         }
         let ids = principal.ids.iter();
         let ids = ids.map(|id| (id.scheme.clone(), id.id.clone()));
@@ -254,9 +254,9 @@ fn period_ms(seconds: &str) -> Result<u64, ConsoleError> {
     let longest = HISTORY_MS / 1000;
     match seconds.parse::<u64>() {
         Ok(seconds) if (1..=longest).contains(&seconds) => Ok(seconds * 1000),
-        _ => Err(ConsoleError::Invalid(format!(
-            "The period must be 1 to {longest} seconds."
-        ))),
+        _ => Err(ConsoleError::Invalid(
+            format!("The period must be 1 to {longest} seconds.").into(),
+        )),
     }
 }
 

@@ -11,10 +11,11 @@ use roo_proto::ids::ServerId;
 use roo_status::expiration::own_certificate_ms;
 use roo_status::health::{
     DifferingSettings, EnsembleHealth, FindingGroup, Lag, ProbeScope, ServerReport, Severity,
-    Verdict, check, differing_settings, group, verdict,
+    Verdict, check, differing_settings, group, summary, verdict,
 };
 use roo_status::probe::{ProbeErrorKind, shown_role};
 use roo_status::status::{Product, Role, ServerStatus};
+use roo_units::message::Message;
 use serde::Serialize;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -34,6 +35,8 @@ pub(crate) struct Overview {
     /// `green`, `yellow` or `red`. It's only green if `roo doctor` would find no problem.
     pub state: &'static str,
     pub sentence: String,
+    /// The parts of `sentence`, with their ids. The first is the verdict.
+    pub summary: Vec<Message>,
     /// In ms since 1970.
     pub at: i64,
     pub servers: Vec<Server>,
@@ -63,6 +66,7 @@ impl Overview {
                 Verdict::NotServing => "red",
             },
             sentence: verdict(health),
+            summary: summary(health),
             at,
             servers: health.servers.iter().map(row).collect(),
             findings: group(&health.findings),

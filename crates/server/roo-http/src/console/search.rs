@@ -72,7 +72,7 @@ impl Console {
             .any(|it| it.len() > LONGEST_CONDITION)
         {
             let text = format!("Search for at most {LONGEST_CONDITION} bytes.");
-            return Err(ConsoleError::Invalid(text));
+            return Err(ConsoleError::Invalid(text.into()));
         }
         find(&self.shared.state.read(), principal, root)?;
         let pattern_len = name.as_ref().map_or(0, String::len);

@@ -22,6 +22,7 @@ use roo_state::rules::Rules;
 use roo_state::tree::{NodeKind as StoredKind, kind_of};
 use roo_status::responses::{DeletionSummary, Undo};
 use roo_store::error::StoreError;
+use roo_units::message;
 use serde::Serialize;
 
 use super::changes::acl_or_open;
@@ -250,16 +251,22 @@ impl Console {
         drop(replay);
         read.map_err(|error| unreadable_logs(&error))?;
         if bytes > MAX_RESTORED_BYTES {
-            let text =
-                "This is too much data: restore a smaller part of the tree, or use roo restore.";
-            return Err(ConsoleError::Invalid(text.into()));
+            let text = message!(
+                "error.too_much_data",
+                "This is too much data: restore a smaller part of the tree, or use roo restore."
+            );
+            return Err(ConsoleError::Invalid(text));
         }
         let (ephemerals, deleted): (Nodes, Nodes) = deleted
             .into_iter()
             .partition(|(_, it)| it.view().is_ephemeral());
         if deleted.is_empty() {
-            let text = "An ephemeral node can't be restored: it belongs to its session. For an earlier delete, name one of its nodes.";
-            return Err(ConsoleError::Invalid(text.into()));
+            let text = message!(
+                "error.ephemeral",
+                "An ephemeral node can't be restored: it belongs to its session. For an earlier \
+                 delete, name one of its nodes."
+            );
+            return Err(ConsoleError::Invalid(text));
         }
         let total = deleted.len();
         let nodes = self.readable_nodes(principal, root, deleted);
@@ -318,15 +325,22 @@ impl Console {
     fn replay_to(&self, zxid: Zxid) -> Result<Replay, ConsoleError> {
         let tree_bytes = self.shared.state.read().tree.memory();
         if self.shared.memory.remaining_bytes(tree_bytes) < tree_bytes {
-            let text = "The server has too little memory for this. Use roo restore.";
-            return Err(ConsoleError::Invalid(text.into()));
+            let text = message!(
+                "error.memory",
+                "The server has too little memory for this. Use roo restore."
+            );
+            return Err(ConsoleError::Invalid(text));
         }
         let replay = self.local_history().state_from(zxid, zxid);
         replay.map_err(|error| match error {
             HistoryError::Store(error) => unreadable_logs(&error),
             _ => {
-                let text = "The server's snapshots and logs don't go back that far. Use roo restore with a backup.";
-                ConsoleError::Invalid(text.into())
+                let text = message!(
+                    "error.too_old",
+                    "The server's snapshots and logs don't go back that far. Use roo restore with \
+                     a backup."
+                );
+                ConsoleError::Invalid(text)
             }
         })
     }
@@ -367,11 +381,14 @@ impl Console {
                 Err(it) if it.error.is_conflict() && conflicts < MAX_CONFLICTS => conflicts += 1,
                 Err(it) if created == 0 => return Err(it.error.into()),
                 Err(it) => {
-                    return Err(ConsoleError::Failed(format!(
-                        "Only {created} of {} nodes were restored: {}.",
-                        nodes.len(),
-                        it.error.reason()
-                    )));
+                    return Err(ConsoleError::Failed(
+                        format!(
+                            "Only {created} of {} nodes were restored: {}.",
+                            nodes.len(),
+                            it.error.reason()
+                        )
+                        .into(),
+                    ));
                 }
             }
         }
@@ -379,8 +396,11 @@ impl Console {
 
     fn require_parent(&self, path: &str) -> Result<(), ConsoleError> {
         if self.shared.state.read().tree.find(parent(path)).is_none() {
-            let text = "The parent of this node was deleted, too. Restore the parent.";
-            return Err(ConsoleError::Invalid(text.into()));
+            let text = message!(
+                "error.parent_deleted",
+                "The parent of this node was deleted, too. Restore the parent."
+            );
+            return Err(ConsoleError::Invalid(text));
         }
         Ok(())
     }
@@ -395,7 +415,7 @@ fn no_deletion(root: &str, which: &str) -> ConsoleError {
     ConsoleError::Invalid(format!(
         "this server's latest logs have no deletion{which} at or below {root:.200}; `roo restore` can \
          read older logs and backups"
-    ))
+    ).into())
 }
 
 fn entry_of(node: &DeletedNode<'_>, rules: &Rules) -> Entry {

@@ -13,6 +13,7 @@ use roo_server::shared::Shared;
 use roo_server::shared::credentials::{enforce, refresh_expirations};
 use roo_state::access::user_name;
 use roo_telemetry::audit::line::Outcome;
+use roo_units::message;
 
 use super::nodes::{self, Write, is_conflict};
 
@@ -72,9 +73,13 @@ pub(crate) async fn run(
             .map(user_name);
         let names = Vec::from_iter(names.filter(|it| !it.is_empty())).join(", ");
         let (names, address) = (names.escape_debug(), operator.address.ip());
-        shared
-            .events
-            .info(format!("the operator {names} at {address} has {change}"));
+        shared.events.info(message!(
+            "credentials_changed",
+            "the operator {operator} at {address} has {change}",
+            operator = names,
+            address,
+            change
+        ));
         refresh_expirations(shared, trust);
     }
     result

@@ -97,12 +97,11 @@ async fn authenticate(
     authorization::check_certificate(admin, caller, state.pages)
         .map_err(|_| Problem::forbidden("the certificate is refused"))?;
     if state.pages != RouteSet::Api {
-        access::check_api(&admin.current_config()).map_err(|why| {
-            Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", &why.to_string())
-        })?;
+        access::check_api(&admin.current_config())
+            .map_err(|why| Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", why.to_string()))?;
     }
     let mut principal = authorization::connection_principal(admin, caller, request.headers());
-    access::check_address(&principal).map_err(|why| Problem::forbidden(&why.to_string()))?;
+    access::check_address(&principal).map_err(|why| Problem::forbidden(why.to_string()))?;
     authorization::log_in(admin, &mut principal, request.headers()).await?;
     // `Caller` holds a slot of the connection limit, which a long-lived WebSocket must not keep.
     request.extensions_mut().remove::<Arc<Caller>>();

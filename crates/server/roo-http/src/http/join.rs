@@ -19,6 +19,7 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_server::security::peer_secret;
 use roo_server::shared::credentials::enforce;
+use roo_units::message;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -78,9 +79,14 @@ async fn join(
             .escape_debug(),
         caller.address.ip(),
     );
-    backend.admin.shared.events.info(format!(
-        "{host} at {from} has used the join token {}, and got the ensemble's credentials as server {}",
-        request.token, grant.id
+    backend.admin.shared.events.info(message!(
+        "join_token_used",
+        "{host} at {from} has used the join token {token}, and got the ensemble's credentials as \
+         server {server}",
+        host,
+        from,
+        token = request.token,
+        server = grant.id
     ));
     Ok(json(&grant))
 }

@@ -96,6 +96,7 @@ pub(crate) async fn stay_connected(
             pause = BACK_OFF_MIN;
         } else if pause == BACK_OFF_MAX && !is_reported {
             tracing::warn!(
+                name: "peers.election_refused",
                 "server {} closes every election connection, and its log says why",
                 member.0
             );

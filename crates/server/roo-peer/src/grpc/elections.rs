@@ -90,6 +90,7 @@ pub(crate) async fn receive(
             Ok(notification) => notification,
             Err(what) => {
                 tracing::warn!(
+                    name: "peers.invalid_election_stream",
                     "closing the election stream with server {}: it sent {what}",
                     from.0
                 );

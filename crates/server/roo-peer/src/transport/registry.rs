@@ -179,7 +179,7 @@ impl Link {
             LinkEnd::Closing => {}
             LinkEnd::Lost(why) => tracing::debug!("link {id} to server {peer} has ended: {why}"),
             LinkEnd::ProtocolError(what) => {
-                tracing::warn!("closing link {id} to server {peer}: it sent {what}");
+                tracing::warn!(name: "peers.invalid_message", "closing link {id} to server {peer}: it sent {what}");
             }
         }
     }
@@ -363,6 +363,7 @@ impl Registry {
         {
             // This runs on the caller's thread, so `LinkClosed` is left to the link's own task.
             tracing::warn!(
+                name: "peers.too_slow",
                 "server {} is too slow, {bytes} bytes are waiting for it: closing link {}",
                 link.peer.0,
                 id.0
@@ -400,6 +401,7 @@ impl Registry {
     fn close_if_stalled(&self, link: &Link, result: Result<(), BulkError>) -> Result<(), LinkGone> {
         if result == Err(BulkError::Stalled) {
             tracing::warn!(
+                name: "peers.stalled",
                 "server {} has not received anything for {:?}: closing link {}",
                 link.peer.0,
                 self.bulk_timeout,
@@ -417,6 +419,7 @@ impl Registry {
             return true;
         }
         tracing::error!(
+            name: "peers.message_too_large",
             "a message of {bytes} bytes for server {} exceeds the limit of {} bytes, closing link {}: \
              raise jute.maxbuffer on all servers",
             link.peer.0,

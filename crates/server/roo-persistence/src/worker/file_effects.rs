@@ -116,6 +116,7 @@ impl StorageWorker {
             tracing::info!(highest_known_position = %recovering.highest_known_position, "this server's data directory has been emptied or restored");
         } else {
             tracing::error!(
+                name: "peers.recovering_from_damage",
                 cause = recovering.cause.name(),
                 "{finding}. This server is recovering: it gets the right data from the leader, and \
                  doesn't count towards a quorum until then"

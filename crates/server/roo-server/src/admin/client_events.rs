@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use roo_proto::ids::{SessionId, Time};
 use roo_status::events::{Event, Kind, Level};
 use roo_telemetry::event_log::event;
-use roo_units::{count, duration};
+use roo_units::message::Message;
+use roo_units::{count, duration, message};
 
 use super::connections::{ConnectionInfo, client_name};
 use crate::access::Principal;
@@ -84,44 +85,28 @@ fn describe(shared: &Shared, removal: Removal, client: Option<&Client>) -> Event
     let last_contact_at = client
         .and_then(|it| it.1)
         .map(|it| shared.clock.wall_at(it).0);
-    let who = client.map_or_else(
-        || format!("session {session}"),
-        |(name, _)| format!("session {session} of {name}"),
-    );
+    let client = client.map(|(name, _)| name.as_str());
     let between =
         |from: i64, to: i64| duration(u64::try_from(to.saturating_sub(from)).unwrap_or(0));
-    let ephemerals = count(nodes, "ephemeral node");
-    let (level, is_detail, text) = match kind {
+    let (level, is_detail, message) = match kind {
         Kind::SessionExpired => {
-            let silence = last_contact_at
-                .map(|at| format!(" {} after its last contact", between(at, began_at)));
+            let silence = last_contact_at.map(|at| between(at, began_at));
             let level = if nodes > 0 {
                 Level::Warning
             } else {
                 Level::Info
             };
+            (level, false, expired(&session, client, silence, nodes))
+        }
+        Kind::Deletion => {
+            let time = between(began_at, removal.ended_at);
             (
-                level,
-                false,
-                format!(
-                    "{who} expired{}, with {ephemerals}",
-                    silence.unwrap_or_default()
-                ),
+                Level::Info,
+                nodes < NOTABLE_NODES,
+                deleted(&session, client, &time, nodes),
             )
         }
-        Kind::Deletion => (
-            Level::Info,
-            nodes < NOTABLE_NODES,
-            format!(
-                "{who} deleted {nodes} nodes of a subtree in {}",
-                between(began_at, removal.ended_at)
-            ),
-        ),
-        _ => (
-            Level::Info,
-            true,
-            format!("{who} was closed, with {ephemerals}"),
-        ),
+        _ => (Level::Info, true, closed(&session, client, nodes)),
     };
     Event {
         at: began_at,
@@ -129,15 +114,70 @@ fn describe(shared: &Shared, removal: Removal, client: Option<&Client>) -> Event
         last_contact_at,
         paths: removal.paths,
         is_detail,
-        ..event(kind, level, text)
+        ..event(kind, level, message)
+    }
+}
+
+fn expired(session: &str, client: Option<&str>, silence: Option<String>, nodes: u64) -> Message {
+    let some = count(nodes, "ephemeral node");
+    match (client, silence) {
+        (Some(client), Some(silence)) => message!(
+            "session_expired",
+            "session {session} of {client} expired {silence} after its last contact, with {some}",
+            session, client, silence, nodes; some = some
+        ),
+        (Some(client), None) => message!(
+            "session_expired.unknown_contact", "session {session} of {client} expired, with {some}",
+            session, client, nodes; some = some
+        ),
+        (None, _) => message!(
+            "session_expired.unknown_client", "session {session} expired, with {some}",
+            session, nodes; some = some
+        ),
+    }
+}
+
+fn deleted(session: &str, client: Option<&str>, time: &str, nodes: u64) -> Message {
+    match client {
+        Some(client) => message!(
+            "deletion",
+            "session {session} of {client} deleted {nodes} nodes of a subtree in {time}",
+            session,
+            client,
+            nodes,
+            time
+        ),
+        None => message!(
+            "deletion.unknown_client",
+            "session {session} deleted {nodes} nodes of a subtree in {time}",
+            session,
+            nodes,
+            time
+        ),
+    }
+}
+
+fn closed(session: &str, client: Option<&str>, nodes: u64) -> Message {
+    let some = count(nodes, "ephemeral node");
+    match client {
+        Some(client) => message!(
+            "session_closed", "session {session} of {client} was closed, with {some}",
+            session, client, nodes; some = some
+        ),
+        None => message!(
+            "session_closed.unknown_client", "session {session} was closed, with {some}",
+            session, nodes; some = some
+        ),
     }
 }
 
 /// Records that an operator ends a session.
 pub(super) fn record_kill(shared: &Shared, session: SessionId, operator: &Principal) {
-    let text = format!(
-        "ending session {session} at the request of {}",
-        client_name(operator.address, &operator.ids)
+    let text = message!(
+        "session_killed",
+        "ending session {session} at the request of {client}",
+        session,
+        client = client_name(operator.address, &operator.ids)
     );
     shared.events.record(Event {
         session: Some(session.to_string()),

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use roo_proto::ids::ServerId;
 use roo_replica::Role;
 use roo_replica::event::Event;
+use roo_units::message;
+use roo_units::message::Message;
 use roo_zab::message::TransferReason;
 use roo_zab::status::{LinkStatus, Phase, Status};
 use roo_zab::{PeerKind, Zab};
@@ -51,12 +53,14 @@ pub(crate) fn transfer(
     epoch: u32,
     deadline: Instant,
     reason: TransferReason,
-    why: &str,
+    why: &Message,
 ) -> Leadership {
-    admin
-        .shared
-        .events
-        .info(format!("handing over leadership to server {}: {why}", to.0));
+    admin.shared.events.info(message!(
+        "handover",
+        "handing over leadership to server {to}: {cause}",
+        to = to.0,
+        cause = why
+    ));
     let event = Event::Zab(roo_zab::Event::TransferLeadership { to, reason });
     admin.shared.inbox.push(Input::Event(event));
     let mut has_stepped_down = false;
@@ -118,7 +122,7 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             zab.epoch,
             deadline,
             TransferReason::Shutdown,
-            "this server is stopping",
+            &message!("handover_cause.stopping", "this server is stopping"),
         ) == Leadership::Released
         {
             break;

@@ -14,6 +14,7 @@ use roo_store::data_dir::{DataDir, VERSION_DIR};
 use roo_store::metadata::health::{Finding, MAX_FINDINGS};
 use roo_telemetry::disk_monitor::DiskUsage;
 use roo_telemetry::event_log::event;
+use roo_units::message;
 
 use super::Admin;
 use super::local_status::millis;
@@ -109,9 +110,11 @@ impl HealthWatch {
             let path = state.tree.path_of(node);
             drop(state);
             let percent = (u64::from(used) * 100) >> 31;
-            let text = format!(
+            let text = message!(
+                "sequence_runs_out",
                 "a node has used {percent} % of its sequence numbers; at their end, its locks and \
-                 queues break. Stop the applications that use it, delete it, and start them again"
+                 queues break. Stop the applications that use it, delete it, and start them again",
+                percent
             );
             admin.shared.events.record(Event {
                 paths: vec![path],
@@ -130,6 +133,7 @@ impl HealthWatch {
         {
             self.memory_warning = Some(now);
             tracing::warn!(
+                name: "memory_almost_full",
                 used_mb = memory.used_bytes >> 20,
                 limit_mb = memory.limit_bytes >> 20,
                 "znodes are close to their memory limit, at which creates fail: delete nodes, or \

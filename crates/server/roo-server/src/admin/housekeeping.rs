@@ -79,6 +79,7 @@ fn warn_of_stalled_disk(shared: &Shared, limiter: &LogLimiter) {
         && limiter.is_due(shared.clock.now())
     {
         tracing::warn!(
+            name: "disk_stalled",
             ms = age.as_millis(),
             "the disk is stalled: this server can't log any writes until it responds; check \
                  the disk, for example with dmesg and iostat"
@@ -93,6 +94,7 @@ fn log_rival_leader(admin: &Admin, limiter: &LogLimiter) {
         && let Some(rival) = zab.rival_leaders.first()
     {
         tracing::error!(
+            name: "peers.rival_leader",
             "this server is the leader, but so is server {}, and neither side sees the other's \
              writes: `roo status` says what to do",
             rival.0

@@ -11,7 +11,11 @@ use roo_base::log_limiter::LogLimiter;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::recovery::Cause;
 use roo_replica::Role;
+use roo_status::events::{Kind, Level};
 use roo_status::waiting::Waiting;
+use roo_telemetry::event_log::event;
+use roo_units::message;
+use roo_units::message::{Message, servers};
 use roo_zab::status::Status;
 
 use crate::admin::Admin;
@@ -85,20 +89,24 @@ impl LeaderlessWarning {
         // The server may have found a leader meanwhile.
         let (role, _) = *shared.ensemble.role.lock();
         if is_leaderless(role) {
-            tracing::warn!("{text}");
+            shared.events.record(event(Kind::Log, Level::Warning, text));
         }
     }
 }
 
 /// The warning for a server that withholds its vote because its zoo.cfg may be newer than its data.
-fn pending_list_text(admin: &Admin, leaderless_ms: u64) -> Option<String> {
+fn pending_list_text(admin: &Admin, leaderless_ms: u64) -> Option<Message> {
     let zab = admin.metrics.zab()?;
     let awaited = Vec::from_iter(zab.awaited_listed_voters.iter().map(|id| id.0.to_string()));
-    (!awaited.is_empty()).then(|| format!(
-        "no leader for {} s: zoo.cfg lists other voters than this server remembers, and they may \
-         have newer data; start {}, or correct the list",
-        leaderless_ms / 1000,
-        roo_units::server_list(&awaited)
+    if awaited.is_empty() {
+        return None;
+    }
+    Some(message!(
+        "leaderless.other_list",
+        "no leader for {seconds} s: zoo.cfg lists other voters than this server remembers, and \
+         they may have newer data; start {servers}, or correct the list",
+        seconds = leaderless_ms / 1000,
+        servers = servers(&awaited)
     ))
 }
 
@@ -121,7 +129,7 @@ fn warning_text(
     own_data: OwnData,
     waiting: Option<&Waiting>,
     leaderless_ms: u64,
-) -> String {
+) -> Message {
     let missing: Vec<String> = voters
         .iter()
         .filter(|id| !reachable.contains(id))
@@ -134,32 +142,55 @@ fn warning_text(
         waiting.highest_known_zxid.is_none() && waiting.recovering.len() >= present
     };
     if own_data == OwnData::New && present < all && waiting.is_none_or(are_all_empty) {
-        format!(
-            "no leader for {seconds} s: the first start needs all {all} voting servers; start {} \
-             (an empty server waits for all of them, because one may have the data. On Kubernetes, \
-             create the StatefulSet with podManagementPolicy: Parallel, and its headless Service with \
-             publishNotReadyAddresses: true. Only if this ensemble has never held data, a majority can \
-             start it: create a file `initialize` in their data directories, and restart them)",
-            roo_units::server_list(&missing),
+        message!(
+            "leaderless.first_start",
+            "no leader for {seconds} s: the first start needs all {all} voting servers; start \
+             {servers} (an empty server waits for all of them, because one may have the data. On \
+             Kubernetes, create the StatefulSet with podManagementPolicy: Parallel, and its \
+             headless Service with publishNotReadyAddresses: true. Only if this ensemble has never \
+             held data, a majority can start it: create a file `initialize` in their data \
+             directories, and restart them)",
+            seconds,
+            all,
+            servers = servers(&missing)
         )
     } else if let Some(waiting) = waiting {
-        format!("no leader for {seconds} s: {waiting}")
+        message!(
+            "leaderless.waiting",
+            "no leader for {seconds} s: {cause}",
+            seconds,
+            cause = waiting.message()
+        )
     } else if present < needed {
         let needed = match own_data {
             OwnData::New | OwnData::Recovering => {
-                format!("but an election needs {needed} with intact data, or all {all}")
+                message!(
+                    "quorum.intact",
+                    "but an election needs {needed} with intact data, or all {all}",
+                    needed,
+                    all
+                )
             }
-            OwnData::Intact => format!("{needed} are needed"),
+            OwnData::Intact => message!("quorum", "{needed} are needed", needed),
         };
-        format!(
+        message!(
+            "leaderless.no_quorum",
             "no leader for {seconds} s: {present} of {all} voting servers reachable, {needed}; \
-             start {}, or check the network",
-            roo_units::server_list(&missing)
+             start {servers}, or check the network",
+            seconds,
+            present,
+            all,
+            needed,
+            servers = servers(&missing)
         )
     } else {
-        format!(
+        message!(
+            "leaderless",
             "no leader for {seconds} s although {present} of {all} voting servers are reachable: \
-             check the logs of the others"
+             check the logs of the others",
+            seconds,
+            present,
+            all
         )
     }
 }
@@ -186,14 +217,14 @@ mod tests {
     fn the_missing_servers_are_named() {
         let voters = [1, 2, 3].map(ServerId);
         let reached = |ids: &[i64]| ids.iter().copied().map(ServerId).collect();
-        let one = |own| warning_text(&voters, &reached(&[1]), own, None, 3_100);
+        let one = |own| warning_text(&voters, &reached(&[1]), own, None, 3_100).text;
         assert_eq!(
             one(OwnData::Intact),
             "no leader for 3 s: 1 of 3 voting servers reachable, 2 are needed; start servers 2 and 3, or \
              check the network"
         );
         assert!(one(OwnData::New).contains("podManagementPolicy: Parallel"));
-        let two = |own| warning_text(&voters, &reached(&[1, 3]), own, None, 3_100);
+        let two = |own| warning_text(&voters, &reached(&[1, 3]), own, None, 3_100).text;
         assert!(two(OwnData::Intact).contains("although 2 of 3"));
         let first =
             "no leader for 3 s: the first start needs all 3 voting servers; start server 2 (";

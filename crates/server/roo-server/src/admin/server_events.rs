@@ -15,7 +15,8 @@ use roo_status::events::{Kind, Level};
 use roo_telemetry::event_log::{EventLog, event};
 use roo_telemetry::stats::histogram::{difference, percentile};
 use roo_telemetry::stats::in_ms;
-use roo_units::duration;
+use roo_units::message::Message;
+use roo_units::{duration, message};
 
 use super::Admin;
 use crate::shared::Shared;
@@ -23,7 +24,9 @@ use crate::shared::Shared;
 /// The file of the events, in `dataDir`.
 const FILE: &str = "events.jsonl";
 
-const STOPPED: &str = "stopped";
+fn stopped() -> Message {
+    message!("stopped", "stopped")
+}
 
 /// Loads the earlier events, and records the start. After a clean stop, the banner says enough.
 pub(super) fn record_start(shared: &Shared, config: &ServerConfig) {
@@ -36,18 +39,24 @@ pub(super) fn record_start(shared: &Shared, config: &ServerConfig) {
         config.data_dir.join(FILE),
         keeps_paths,
     );
-    let text = concat!("started RooKeeper ", env!("CARGO_PKG_VERSION"));
+    let version = env!("CARGO_PKG_VERSION");
+    // In a file from before 0.6.0, the stop has only its text.
+    let clean_stops = [stopped(), "stopped".into()];
     if events
-        .find(|it| it.kind == Kind::Process || it.text.ends_with(RESTARTING))
+        .find(|it| it.kind == Kind::Process || it.message.is(RESTARTING))
         .last()
-        .is_none_or(|it| it.text == STOPPED || it.text.ends_with(RESTARTING))
+        .is_none_or(|it| clean_stops.contains(&it.message) || it.message.is(RESTARTING))
     {
-        events.add(event(Kind::Process, Level::Info, text.into()));
+        let started = message!("started", "started RooKeeper {version}", version);
+        events.add(event(Kind::Process, Level::Info, started));
     } else {
-        let text = format!(
-            "{text} after an unclean stop, such as a kill, a fatal error or a power failure"
+        let started = message!(
+            "started.unclean",
+            "started RooKeeper {version} after an unclean stop, such as a kill, a fatal error or a \
+             power failure",
+            version
         );
-        events.record(event(Kind::Process, Level::Info, text));
+        events.record(event(Kind::Process, Level::Info, started));
     }
     events.save();
 }
@@ -55,7 +64,7 @@ pub(super) fn record_start(shared: &Shared, config: &ServerConfig) {
 pub(super) fn record_stop(shared: &Shared) {
     shared
         .events
-        .add(event(Kind::Process, Level::Info, STOPPED.into()));
+        .add(event(Kind::Process, Level::Info, stopped()));
     shared.events.save();
 }
 
@@ -70,9 +79,11 @@ pub(super) fn detect_pauses(events: &EventLog, stop: &Receiver<()>) {
             .elapsed()
             .saturating_sub(INTERVAL / 2);
         if pause >= MIN_PAUSE {
-            events.warn(format!(
-                "this process was paused for {}: it was suspended, swapped out or got no CPU time",
-                duration(in_ms(pause))
+            events.warn(message!(
+                "paused",
+                "this process was paused for {time}: it was suspended, swapped out or got no CPU \
+                 time",
+                time = duration(in_ms(pause))
             ));
         }
     }
@@ -135,9 +146,11 @@ impl SlowDisk {
             let length_ms = now.millis_since(period.began);
             if length_ms >= Self::MIN_PERIOD_MS && !std::mem::replace(&mut period.is_reported, true)
             {
-                events.warn(format!(
-                    "the disk has been slow for {}: syncs take {ms} ms",
-                    duration(length_ms)
+                events.warn(message!(
+                    "slow_disk",
+                    "the disk has been slow for {time}: syncs take {ms} ms",
+                    time = duration(length_ms),
+                    ms
                 ));
             }
             return;
@@ -147,10 +160,11 @@ impl SlowDisk {
             None => now.millis_since(it.last_slow) >= Self::IDLE_MS,
         };
         if let Some(period) = self.period.take_if(is_over).filter(|it| it.is_reported) {
-            events.info(format!(
-                "the disk was slow for {}: syncs took up to {} ms",
-                duration(period.last_slow.millis_since(period.began)),
-                period.longest_ms
+            events.info(message!(
+                "slow_disk_ended",
+                "the disk was slow for {time}: syncs took up to {ms} ms",
+                time = duration(period.last_slow.millis_since(period.began)),
+                ms = period.longest_ms
             ));
         }
     }
@@ -184,23 +198,29 @@ impl LostServers {
             .filter(|id| Some(**id) != zab.leader)
         {
             let cause = match zab.links.iter().find(|it| it.peer == *id) {
-                None => "it isn't connected",
-                Some(link) if link.silent => "it stopped answering",
+                None => message!("silence.not_connected", "it isn't connected"),
+                Some(link) if link.silent => message!("silence.no_answer", "it stopped answering"),
                 Some(link) => {
                     if link.synced
                         && let Some(lost) = self.0.remove(id)
                     {
-                        shared.events.info(format!(
-                            "server {} is back after {}",
-                            id.0,
-                            duration(now.millis_since(lost))
+                        shared.events.info(message!(
+                            "server_back",
+                            "server {server} is back after {time}",
+                            server = id.0,
+                            time = duration(now.millis_since(lost))
                         ));
                     }
                     continue;
                 }
             };
             self.0.entry(*id).or_insert_with(|| {
-                shared.events.warn(format!("lost server {}: {cause}", id.0));
+                shared.events.warn(message!(
+                    "server_lost",
+                    "lost server {server}: {cause}",
+                    server = id.0,
+                    cause
+                ));
                 now
             });
         }
@@ -224,7 +244,7 @@ mod tests {
             );
         }
         assert_eq!(
-            Vec::from_iter(events.find(|_| true).into_iter().map(|it| it.text)),
+            Vec::from_iter(events.find(|_| true).into_iter().map(|it| it.message.text)),
             [
                 "the disk has been slow for 5.3s: syncs take 300 ms",
                 "the disk was slow for 7.3s: syncs took up to 400 ms"

@@ -104,6 +104,7 @@ pub(super) fn report_lapsed_lease(shared: &Shared, now: Time) {
     Counters::inc(&shared.stats.counters.lease_lapsed);
     if shared.clients.lease_warning.is_due(now) {
         tracing::warn!(
+            name: "peers.lease_lapsed",
             "closing clients, so that they can reach another server before their sessions expire: \
              this server has had no contact with a quorum for too long"
         );

@@ -80,7 +80,7 @@ impl ServeContext<'_> {
             None => {
                 Counters::inc(&self.shared.stats.counters.auth_failed_count);
                 let scheme = truncate_for_log(scheme.unwrap_or("null"));
-                tracing::warn!(peer = %conn.peer, scheme, "authentication failed");
+                tracing::warn!(name: "authentication_failed", peer = %conn.peer, scheme, "authentication failed");
                 self.audit_denied(conn, &format!("scheme {scheme}"));
                 ErrorCode::AUTH_FAILED
             }

@@ -346,6 +346,7 @@ impl<'a> Dispatcher<'a> {
         Counters::inc(&shared.stats.counters.memory_writes_refused);
         if shared.memory.write_warning.is_due(shared.clock.now()) {
             tracing::warn!(
+                name: "memory_full",
                 session = %SessionId(header.client_id),
                 "refused a write because znodes use too much memory: delete nodes, or raise \
                  memoryLimitBytes if the machine has more"

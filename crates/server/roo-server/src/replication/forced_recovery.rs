@@ -91,7 +91,7 @@ fn coordinate(shared: &Shared, accepted: Option<&Answers>) -> Result<Answers, St
     let has_begun = deliver(order.best);
     for id in answers.servers.keys().copied().map(ServerId) {
         if has_begun && id != order.best && !deliver(id) {
-            tracing::warn!("server {} hasn't confirmed the forced recovery", id.0);
+            tracing::warn!(name: "peers.recovery_unconfirmed", "server {} hasn't confirmed the forced recovery", id.0);
         }
     }
     shared.ensemble.accepted_recovery.lock().clear();
@@ -180,6 +180,7 @@ pub(super) fn respond(shared: &Shared, from: ServerId, query: &[u8]) -> Option<V
 
 fn carry_out(shared: &Shared, order: Order, coordinator: ServerId) {
     tracing::warn!(
+        name: "peers.forced_recovery",
         "`roo recover` was run on server {}: the ensemble continues from {}, which server {} has",
         coordinator.0,
         order.position,

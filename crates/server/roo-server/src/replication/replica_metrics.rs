@@ -247,6 +247,7 @@ impl ReplicaMetrics {
         if why == CloseReason::TooManyRequests {
             Counters::inc(&self.stats.counters.learner_request);
             tracing::warn!(
+                name: "peers.too_many_requests",
                 "{} sent more requests at once than the protocol allows, so its connection was \
                  closed: upgrade it to the version of its leader",
                 self.peer_name(link)
@@ -255,6 +256,7 @@ impl ReplicaMetrics {
         }
         if why == CloseReason::LostCommits {
             tracing::error!(
+                name: "peers.lost_writes",
                 "{} lacks writes that this server has, and that may have been acknowledged: they \
                  were lost while this server was offline. This server copies the leader's data, \
                  and moves its own files aside",
@@ -267,6 +269,7 @@ impl ReplicaMetrics {
         };
         if self.epoch_conflict_warning.is_due(self.clock.now()) {
             tracing::warn!(
+                name: "peers.epoch_conflict",
                 "closed the connection to {}: {why}; {advice}",
                 self.peer_name(link)
             );
@@ -319,6 +322,7 @@ impl ReplicaMetrics {
             && self.lost_data_warning.is_due(self.clock.now())
         {
             tracing::warn!(
+                name: "client_ahead",
                 "refused a client that has seen newer data than this server has; if the data was \
                  deleted or replaced by an older copy, restart the clients"
             );

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use roo_config::ServerConfig;
-use roo_status::expiration::{Expiration, NOTICE_MS, notice_ms};
+use roo_status::expiration::{Expiration, notice_ms};
 use roo_tls::{ClientAuth, ItemKind, LoadedItem};
+use roo_units::message;
+use roo_units::message::Message;
 
 use super::Shared;
 use crate::security::client_certificates::ms_between;
@@ -34,10 +36,22 @@ impl Shared {
         let [admin, metrics] = [&config.admin.certificates, &config.metrics.certificates]
             .map(|it| Some(it.as_ref()?.items()));
         let ports = [
-            ("clients", "ssl.", tls.map(|it| it.certificates.items())),
-            ("other servers", "ssl.quorum.", peers.map(|it| it.items())),
-            ("the admin server", "ssl.quorum.", admin),
-            ("Prometheus", "metricsProvider.ssl.", metrics),
+            (
+                message!("audience.clients", "clients"),
+                "ssl.",
+                tls.map(|it| it.certificates.items()),
+            ),
+            (
+                message!("audience.peers", "other servers"),
+                "ssl.quorum.",
+                peers.map(|it| it.items()),
+            ),
+            (
+                message!("audience.admin", "the admin server"),
+                "ssl.quorum.",
+                admin,
+            ),
+            ("Prometheus".into(), "metricsProvider.ssl.", metrics),
         ];
         let clients = tls
             .map(|it| it.client_certificates.all())
@@ -63,13 +77,7 @@ impl Shared {
             self.config.lock().pki.trust.clone(),
             self.clock.system_time(),
         );
-        let expiration = |what, at, remedy| Expiration {
-            what,
-            is_own_certificate: false,
-            left_ms: ms_between(now, at),
-            notice_ms: NOTICE_MS,
-            remedy,
-        };
+        let expiration = |what, at, remedy| Expiration::new(what, ms_between(now, at), remedy);
         let mut all = Vec::new();
         if trust.is_some() {
             let issued = self
@@ -81,9 +89,16 @@ impl Shared {
             all.extend(issued.map(|it| expiration(it.what, it.at, it.remedy)));
         } else if let Some(tls) = &self.clients.tls {
             for it in tls.client_certificates.due(now) {
-                let what = format!("the certificate of the client {}", it.subject);
-                let remedy = "renew it, and let the client reconnect with the new one";
-                all.push(expiration(what, it.valid.to, remedy.into()));
+                let what = message!(
+                    "certificate.client",
+                    "the certificate of the client {client}",
+                    client = it.subject
+                );
+                let remedy = message!(
+                    "renew.client",
+                    "renew it, and let the client reconnect with the new one"
+                );
+                all.push(expiration(what, it.valid.to, remedy));
             }
         }
         all.retain(Expiration::is_due);
@@ -145,7 +160,7 @@ fn is_needed(ca: &LoadedItem, items: &[LoadedItem], issuers: &BTreeSet<&String>)
 
 fn describe(
     item: &LoadedItem,
-    audience: &str,
+    audience: &Message,
     prefix: &str,
     config: &ServerConfig,
     now: SystemTime,
@@ -153,25 +168,41 @@ fn describe(
     let (subject, valid) = (&item.lifetime.subject, item.lifetime.valid);
     let key = format!("{prefix}{}", item.key);
     let what = match item.kind {
-        ItemKind::Leaf => format!("the certificate for {audience}"),
-        ItemKind::Intermediate | ItemKind::Authority => format!("the CA {subject} in {key}"),
-        ItemKind::RevocationList => format!("the revocation list of {subject} in {key}"),
+        ItemKind::Leaf => message!(
+            "certificate.own",
+            "the certificate for {audience}",
+            audience
+        ),
+        ItemKind::Intermediate | ItemKind::Authority => {
+            message!("certificate.ca", "the CA {subject} in {key}", subject, key)
+        }
+        ItemKind::RevocationList => message!(
+            "certificate.revocation_list",
+            "the revocation list of {subject} in {key}",
+            subject,
+            key
+        ),
     };
     let (lifetime_ms, remedy) = if item.kind == ItemKind::Leaf && is_managed(item, config) {
         // The server renews the certificate after half of its lifetime, before the warnings begin.
         // So a warning means that the renewal has failed.
-        let remedy = "the server has failed to renew it: fix the error in its log";
-        (ms_between(now, now + config.pki.lifetime), remedy.into())
+        let remedy = message!(
+            "renew.failed",
+            "the server has failed to renew it: fix the error in its log"
+        );
+        (ms_between(now, now + config.pki.lifetime), remedy)
     } else {
-        let remedy = format!("renew it, and replace the file in {key}; a restart isn't needed");
+        let remedy = message!(
+            "renew.file",
+            "renew it, and replace the file in {key}; a restart isn't needed",
+            key
+        );
         (ms_between(valid.from, valid.to), remedy)
     };
     Expiration {
-        what,
         is_own_certificate: is_own(item),
-        left_ms: ms_between(now, valid.to),
         notice_ms: notice_ms(lifetime_ms),
-        remedy,
+        ..Expiration::new(what, ms_between(now, valid.to), remedy)
     }
 }
 

@@ -426,6 +426,7 @@ impl LogSyncer {
         if took > self.warning_threshold {
             Counters::inc(&stats.counters.fsync_threshold_exceed_count);
             tracing::warn!(
+                name: "slow_sync",
                 ms = took.as_millis(),
                 "syncing the log was slow: clients are waiting for the disk"
             );

@@ -1,9 +1,10 @@
 //! Health rules for servers that are down, have no leader, or can't connect to each other.
 
 use roo_proto::ids::ServerId;
-use roo_units::{duration, server_list};
+use roo_units::message::{Message, servers};
+use roo_units::{duration, message};
 
-use super::{Server, server_names};
+use super::{Server, named_servers};
 use crate::health::finding::{Finding, Severity, error, finding, note, warning};
 use crate::health::{
     ServerReport, View, is_joining, is_member, is_non_member_address, is_standalone,
@@ -14,56 +15,89 @@ use crate::probe::{
 };
 use crate::status::{Learner, Peer, Role};
 
-const NO_CONNECTION: &str = "without this connection, they can't elect each other or exchange data";
+fn no_connection() -> Message {
+    message!(
+        "no_connection.why",
+        "without this connection, they can't elect each other or exchange data"
+    )
+}
 
 /// Why it matters that a server is out of service.
-fn outage_consequence(view: &View<'_>) -> &'static str {
+fn outage_consequence(view: &View<'_>) -> Message {
     match view.leader {
-        Some(_) => "the ensemble tolerates fewer failures",
-        None => "the ensemble needs a majority of its voters to accept writes",
+        Some(_) => message!("outage.why", "the ensemble tolerates fewer failures"),
+        None => message!(
+            "outage.no_leader_why",
+            "the ensemble needs a majority of its voters to accept writes"
+        ),
     }
 }
 
 pub(super) fn waiting_for_voters(view: &View<'_>) -> Vec<Finding> {
     Vec::from_iter(election_blocker(view.statuses()).map(|waiting| {
-        let consequence = "until then, it elects no leader and accepts no writes";
-        error(waiting.to_string(), consequence, "follow the steps above")
+        let consequence = message!(
+            "waiting.why",
+            "until then, it elects no leader and accepts no writes"
+        );
+        error(
+            waiting.message(),
+            consequence,
+            message!("follow_steps", "follow the steps above"),
+        )
     }))
 }
 
 pub(super) fn unreachable(view: &View<'_>) -> Vec<Finding> {
     let check = |report: &ServerReport| {
         let (why, address) = (report.result.as_ref().err()?, report.address.as_ref()?);
-        let advice = match why.kind {
-            ProbeErrorKind::Stopped | ProbeErrorKind::Unreachable => {
-                "check that the server is running and that its client port is reachable from here; \
-                 if it has stopped, see its log"
-            }
-            ProbeErrorKind::Rejected => {
-                "fix the error above, so that this server can be checked too"
-            }
-        };
+        let advice = unreachable_advice(why.kind);
         let name = &report.name;
         let problem = match name == address {
-            true => format!("server {name} is unreachable ({why})"),
-            false => format!("server {name} is unreachable at {address} ({why})"),
+            true => message!(
+                "unreachable.address",
+                "server {server} is unreachable ({error})",
+                server = name,
+                error = why
+            ),
+            false => message!(
+                "unreachable",
+                "server {server} is unreachable at {address} ({error})",
+                server = name,
+                address,
+                error = why
+            ),
         };
         let finding = if was_removed(view.ensemble, report) {
             removed_note(name)
         } else if is_non_member_address(view.ensemble, view.servers, report) {
             warning(
-                format!(
-                    "{problem}; it isn't in the current configuration, so it was removed or \
-                         the address is wrong"
+                message!(
+                    "unreachable.non_member",
+                    "{problem}; it isn't in the current configuration, so it was removed or the \
+                     address is wrong",
+                    problem
                 ),
-                "clients that use this address can't connect",
-                "remove the address from your connection strings, or correct it",
+                message!(
+                    "unreachable.non_member_why",
+                    "clients that use this address can't connect"
+                ),
+                message!(
+                    "unreachable.non_member_advice",
+                    "remove the address from your connection strings, or correct it"
+                ),
             )
         } else if view.is_synced(report) {
-            let problem = problem + "; the leader reports that it is in sync";
+            let problem = message!(
+                "unreachable.in_sync",
+                "{problem}; the leader reports that it is in sync",
+                problem
+            );
             warning(
                 problem,
-                "clients may not be able to reach it either",
+                message!(
+                    "unreachable.in_sync_why",
+                    "clients may not be able to reach it either"
+                ),
                 advice,
             )
         } else {
@@ -75,6 +109,24 @@ pub(super) fn unreachable(view: &View<'_>) -> Vec<Finding> {
     view.servers.iter().filter_map(check).collect()
 }
 
+fn unreachable_advice(kind: ProbeErrorKind) -> Message {
+    match kind {
+        ProbeErrorKind::Stopped | ProbeErrorKind::Unreachable => {
+            message!(
+                "unreachable.advice",
+                "check that the server is running and that its client port is reachable from here; \
+                 if it has stopped, see its log"
+            )
+        }
+        ProbeErrorKind::Rejected => {
+            message!(
+                "unreachable.rejected_advice",
+                "fix the error above, so that this server can be checked too"
+            )
+        }
+    }
+}
+
 /// Notes the members that weren't probed because their client address is unknown.
 pub(super) fn no_address(view: &View<'_>) -> Vec<Finding> {
     let failed = view.servers.iter().filter(|it| it.result.is_err());
@@ -84,14 +136,22 @@ pub(super) fn no_address(view: &View<'_>) -> Vec<Finding> {
     if skipped.clone().count() <= failed.filter(|it| it.id().is_none()).count() {
         return Vec::new();
     }
-    let names = server_names(skipped.map(|report| report.name.as_str()));
+    let names = named_servers(skipped.map(|report| report.name.as_str()));
     vec![note(
-        format!(
-            "{names}: not checked, because the client port is unknown; name all servers with \
-             --server"
+        message!(
+            "no_address",
+            "{servers}: not checked, because the client port is unknown; name all servers with \
+             --server",
+            servers = names
         ),
-        "there may be problems that this report doesn't show",
-        "use --server, or add the client ports to the server.N lines",
+        message!(
+            "unchecked.why",
+            "there may be problems that this report doesn't show"
+        ),
+        message!(
+            "no_address.advice",
+            "use --server, or add the client ports to the server.N lines"
+        ),
     )]
 }
 
@@ -106,16 +166,30 @@ pub(super) fn disk_full(
 ) -> Option<Finding> {
     if status.role == Role::ReadOnly && is_standalone(report.probed()?) {
         return Some(error(
-            format!("server {name} serves reads only, because its disk is full"),
-            "it can't accept writes",
-            "free up disk space; the server then accepts writes again automatically",
+            message!(
+                "disk_full.read_only",
+                "server {server} serves reads only, because its disk is full",
+                server = name
+            ),
+            message!("no_writes.why", "it can't accept writes"),
+            message!(
+                "disk_full.read_only_advice",
+                "free up disk space; the server then accepts writes again automatically"
+            ),
         ));
     }
     status.is_disk_full.then(|| {
         error(
-            format!("server {name} can't join the ensemble: the disk is full"),
+            message!(
+                "disk_full",
+                "{servers} can't join the ensemble: the disk is full",
+                servers = servers(&[name])
+            ),
             outage_consequence(view),
-            "free up disk space; the server then rejoins automatically",
+            message!(
+                "disk_full.advice",
+                "free up disk space; the server then rejoins automatically"
+            ),
         )
     })
 }
@@ -126,60 +200,100 @@ pub(super) fn not_serving(server: &Server<'_>) -> Option<Finding> {
         return None;
     }
     let is_looking = matches!(status.role, Role::Looking | Role::ReadOnly);
-    let state = match status.role_ms.map(duration) {
+    let mut problem = match status.role_ms.map(duration) {
         _ if has_no_data(status) && is_recovering_voter(status) => {
-            "has no data, so it waits for a leader or for all other voters".into()
+            message!(
+                "out_of_service.no_data",
+                "server {server} has no data, so it waits for a leader or for all other voters",
+                server = name
+            )
         }
-        Some(time) if is_looking => format!("has had no leader for {time}"),
-        Some(time) => format!("has not been in sync with the leader for {time}"),
-        None if is_looking => "has no leader".into(),
-        None => "is not in sync with the leader".into(),
+        Some(time) if is_looking => message!(
+            "out_of_service.no_leader_for",
+            "server {server} has had no leader for {time}",
+            server = name,
+            time
+        ),
+        Some(time) => message!(
+            "out_of_service.not_in_sync_for",
+            "server {server} has not been in sync with the leader for {time}",
+            server = name,
+            time
+        ),
+        None if is_looking => message!(
+            "out_of_service.no_leader",
+            "server {server} has no leader",
+            server = name
+        ),
+        None => message!(
+            "out_of_service.not_in_sync",
+            "server {server} is not in sync with the leader",
+            server = name
+        ),
     };
     let lost_peers = server.peers().filter(|it| it.is_reachable == Some(false));
-    let lost_peers: Vec<String> = lost_peers
-        .filter_map(|peer| Some(peer.id?.to_string()))
-        .collect();
-    let lost_peers = match lost_peers.as_slice() {
-        [] => String::new(),
-        peers => format!("; it cannot reach {}", server_list(peers)),
-    };
+    let lost_peers = Vec::from_iter(lost_peers.filter_map(|peer| peer.id));
+    if !lost_peers.is_empty() {
+        problem = message!(
+            "out_of_service.cut_off",
+            "{problem}; it cannot reach {peers}",
+            problem,
+            peers = servers(&lost_peers)
+        );
+    }
     Some(finding(
         Severity::error_if(
             not_member(server).is_none() && !is_joining(server.view.leader, server.report),
         ),
-        format!("server {name} {state}{lost_peers}"),
-        "it can't accept writes",
+        problem,
+        message!("no_writes.why", "it can't accept writes"),
         match is_looking {
             true => election_advice(server.view),
-            false => "wait until it has caught up; its log shows the progress".into(),
+            false => message!(
+                "catch_up.advice",
+                "wait until it has caught up; its log shows the progress"
+            ),
         },
     ))
 }
 
 /// Advice for the operator on how to get a leader elected.
-fn election_advice(view: &View<'_>) -> String {
+fn election_advice(view: &View<'_>) -> Message {
     let full = view.responding().filter(|it| it.status.is_disk_full);
     let full: Vec<&str> = full.map(|server| server.name).collect();
     if view.statuses().any(|status| status.role == Role::Leader) {
-        "the other servers have a leader; this server's log says which of them it can't reach, \
-         or why a connection was refused. The peer ports in the server.N lines must be open in \
-         both directions"
-            .into()
+        message!(
+            "election.check_ports",
+            "the other servers have a leader; this server's log says which of them it can't reach, \
+             or why a connection was refused. The peer ports in the server.N lines must be open in \
+             both directions"
+        )
     } else if !full.is_empty() {
-        let full = server_names(full);
-        format!("free up space on the disk of {full}: an election needs a majority of the voters")
+        let full = named_servers(full);
+        message!(
+            "election.free_space",
+            "free up space on the disk of {servers}: an election needs a majority of the voters",
+            servers = full
+        )
     } else if election_blocker(view.statuses()).is_some() {
-        "follow the steps above".into()
+        message!("follow_steps", "follow the steps above")
     } else if !view.statuses().any(is_recovering_voter) {
-        "start the other servers: a majority of the voters must reach each other".into()
+        message!(
+            "election.start_majority",
+            "start the other servers: a majority of the voters must reach each other"
+        )
     } else if is_first_start(view.statuses()) {
-        "start all servers: a server without data waits for every voter, in case another one has \
-         data"
-            .into()
+        message!(
+            "election.start_all",
+            "start all servers: a server without data waits for every voter, in case another one \
+             has data"
+        )
     } else {
-        "start the other servers: a majority of the voters must have data and reach each other, \
-         or all voters must"
-            .into()
+        message!(
+            "election.start_intact",
+            "start the other servers: a majority of the voters must have data and reach each \
+             other, or all voters must"
+        )
     }
 }
 
@@ -187,21 +301,30 @@ fn election_advice(view: &View<'_>) -> String {
 pub(super) fn joining(view: &View<'_>) -> Vec<Finding> {
     let describe = |learner: &Learner| {
         let id = learner.id;
-        let consequence = "it doesn't count towards a quorum";
+        let consequence = message!("not_member.why", "it doesn't count towards a quorum");
         if learner.is_synced {
             note(
-                format!(
-                    "server {id} has caught up, but isn't a member: add it with `roo member add` or \
-                     `roo member replace`, or repeat an interrupted `roo join`"
+                message!(
+                    "not_member.caught_up",
+                    "server {server} has caught up, but isn't a member: add it with `roo member \
+                     add` or `roo member replace`, or repeat an interrupted `roo join`",
+                    server = id
                 ),
                 consequence,
-                "follow the steps above",
+                message!("follow_steps", "follow the steps above"),
             )
         } else {
             note(
-                format!("server {id} is joining, and is still receiving the data"),
+                message!(
+                    "not_member.joining",
+                    "server {server} is joining, and is still receiving the data",
+                    server = id
+                ),
                 consequence,
-                "wait until it has caught up; its log shows the progress",
+                message!(
+                    "catch_up.advice",
+                    "wait until it has caught up; its log shows the progress"
+                ),
             )
         }
     };
@@ -210,9 +333,16 @@ pub(super) fn joining(view: &View<'_>) -> Vec<Finding> {
 
 fn removed_note(name: &str) -> Finding {
     note(
-        format!("server {name} was removed from the ensemble"),
-        "it doesn't count towards a quorum",
-        "stop it if it's still running, and remove its address from your connection strings",
+        message!(
+            "not_member.removed",
+            "server {server} was removed from the ensemble",
+            server = name
+        ),
+        message!("not_member.why", "it doesn't count towards a quorum"),
+        message!(
+            "not_member.removed_advice",
+            "stop it if it's still running, and remove its address from your connection strings"
+        ),
     )
 }
 
@@ -229,32 +359,54 @@ pub(super) fn not_member(
     }
     (!is_member(view.ensemble, report)?).then(|| {
         note(
-            format!(
-                "server {name} is not a member of the ensemble: it only observes, was removed, or \
-                 hasn't been added yet"
+            message!(
+                "not_member",
+                "server {server} is not a member of the ensemble: it only observes, was removed, \
+                 or hasn't been added yet",
+                server = name
             ),
-            "it doesn't count towards a quorum",
-            "stop it if it was removed, and add it if it should vote",
+            message!("not_member.why", "it doesn't count towards a quorum"),
+            message!(
+                "not_member.advice",
+                "stop it if it was removed, and add it if it should vote"
+            ),
         )
     })
 }
 
 pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
     let refusal = peer.refusal.as_ref()?;
-    let other = match peer.id {
+    let (servers, error) = (servers(&[name]), &refusal.text);
+    let problem = match peer.id {
         // Don't claim that the peer can't connect: if two servers use its id, the real one may be
         // connected.
-        _ if refusal.reason == "SameId" || peer.is_reachable == Some(true) => String::new(),
-        Some(id) => format!(" can't connect to server {id}"),
-        None => " can't accept a connection from an unknown server".into(),
+        _ if refusal.reason == "SameId" || peer.is_reachable == Some(true) => {
+            message!("peer_refused.other", "{servers}: {error}", servers, error)
+        }
+        Some(id) => message!(
+            "peer_refused",
+            "{servers} can't connect to server {peer}: {error}",
+            servers,
+            peer = id,
+            error
+        ),
+        None => message!(
+            "peer_refused.unknown",
+            "{servers} can't accept a connection from an unknown server: {error}",
+            servers,
+            error
+        ),
     };
     Some(finding(
         // An unidentified peer is only a warning, because anybody can connect to the peer port.
         Severity::error_if(peer.id.is_some()),
-        format!("server {name}{other}: {}", refusal.text),
-        NO_CONNECTION,
-        "fix the error above; new certificates are reloaded automatically, other settings need a \
-         restart",
+        problem,
+        no_connection(),
+        message!(
+            "peer_refused.advice",
+            "fix the error above; new certificates are reloaded automatically, other settings need \
+             a restart"
+        ),
     ))
 }
 
@@ -280,18 +432,26 @@ pub(super) fn peer_unreachable(
     }
     // Skip a peer that is itself down or has a full disk, because other rules report that. An
     // unreachable server without a known id might be this peer.
-    let mut servers = view.servers.iter();
-    let is_peer_down = match servers.clone().find(|it| it.id() == Some(ServerId(id))) {
+    let mut reports = view.servers.iter();
+    let is_peer_down = match reports.clone().find(|it| it.id() == Some(ServerId(id))) {
         Some(other) => other.result.is_err() || other.is_disk_full(),
-        None => servers.any(|it| it.result.is_err() && it.id().is_none()),
+        None => reports.any(|it| it.result.is_err() && it.id().is_none()),
     };
     (peer.is_reachable == Some(false) && peer.refusal.is_none() && !is_peer_down).then(|| {
         warning(
-            format!("server {name} can't reach server {id}"),
-            NO_CONNECTION,
-            "check that the other server is running, that its host name in zoo.cfg resolves on \
-             this server, and that no firewall blocks its peer port (the first port in its \
-             server.N line)",
+            message!(
+                "peer_unreachable",
+                "{servers} can't reach server {peer}",
+                servers = servers(&[name]),
+                peer = id
+            ),
+            no_connection(),
+            message!(
+                "peer_unreachable.advice",
+                "check that the other server is running, that its host name in zoo.cfg resolves on \
+                 this server, and that no firewall blocks its peer port (the first port in its \
+                 server.N line)"
+            ),
         )
     })
 }

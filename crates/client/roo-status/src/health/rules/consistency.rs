@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roo_proto::ensemble::{Ensemble, Member};
-use roo_units::{duration, list, server_list};
+use roo_units::message::{Message, servers};
+use roo_units::{duration, list, message};
 use serde::Serialize;
 
 use super::Server;
@@ -34,10 +35,15 @@ const LOCAL_SETTINGS: [&str; 14] = [
 
 /// Formats servers for a message, such as `servers 1 and 2`. A name is an id or an address.
 pub fn server_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    named_servers(names).text
+}
+
+/// [`server_names`] as a field of a message.
+pub(in crate::health) fn named_servers<'a>(names: impl IntoIterator<Item = &'a str>) -> Message {
     let names = Vec::from_iter(names);
     match names.iter().all(|name| name.parse::<i64>().is_ok()) {
-        true => server_list(&names),
-        false => list(&names, "and"),
+        true => servers(&names),
+        false => list(&names, "and").into(),
     }
 }
 
@@ -61,37 +67,49 @@ pub(super) fn split_ensemble(view: &View<'_>) -> Vec<Finding> {
     };
     let (standalone, leaders) = (names(Role::Standalone), names(Role::Leader));
     if !standalone.is_empty() && view.servers.len() > 1 {
-        problems.push(format!(
-            "standalone: {}; a server without server.N lines in its configuration replicates \
+        problems.push(message!(
+            "split.standalone",
+            "standalone: {names}; a server without server.N lines in its configuration replicates \
              nothing",
-            standalone.join(", ")
+            names = standalone.join(", ")
         ));
     }
     if leaders.len() > 1 {
-        problems.push(format!(
-            "{} each claim to be the leader: they belong to different ensembles, or all but one \
-             are about to step down",
-            server_list(&leaders)
+        problems.push(message!(
+            "split.leaders",
+            "{servers} each claim to be the leader: they belong to different ensembles, or all but \
+             one are about to step down",
+            servers = servers(&leaders)
         ));
     }
-    let mut servers = view.responding();
-    if let Some(first) = servers.next() {
-        for other in servers {
+    let mut responding = view.responding();
+    if let Some(first) = responding.next() {
+        for other in responding {
             let differences = [
                 different_names(&first, &other),
                 different_lists(&first, &other),
             ];
-            let both = server_list(&[first.name, other.name]);
-            let text = |what| format!("{both} have different {what}");
+            let both = servers(&[first.name, other.name]);
+            let text = |what: String| {
+                message!(
+                    "split.different",
+                    "{servers} have different {what}",
+                    servers = both,
+                    what
+                )
+            };
             problems.extend(differences.into_iter().flatten().map(text));
         }
     }
-    let advice = "write the same server.N lines on every server, and restart them one by one";
+    let advice = message!(
+        "server_lines.advice",
+        "write the same server.N lines on every server, and restart them one by one"
+    );
     let finding = |problem| {
         error(
             problem,
-            "each of them may elect a leader of its own",
-            advice,
+            message!("split.why", "each of them may elect a leader of its own"),
+            advice.clone(),
         )
     };
     problems.into_iter().map(finding).collect()
@@ -138,9 +156,18 @@ pub(super) fn wrong_id(Server { name, status, .. }: &Server<'_>) -> Option<Findi
     let id = status.id?;
     (name.parse::<i64>().ok()? != id).then(|| {
         error(
-            format!("server {name} reports the id {id}"),
-            "the other servers refuse it",
-            "correct its myid file and any id in its zoo.cfg, or its address in the server.N lines",
+            message!(
+                "wrong_id",
+                "server {server} reports the id {id}",
+                server = name,
+                id
+            ),
+            message!("wrong_id.why", "the other servers refuse it"),
+            message!(
+                "wrong_id.advice",
+                "correct its myid file and any id in its zoo.cfg, or its address in the server.N \
+                 lines"
+            ),
         )
     })
 }
@@ -153,14 +180,19 @@ pub(super) fn duplicate_id(server: &Server<'_>) -> Option<Finding> {
     let mut others = server.view.responding();
     let duplicate = others.find(|it| it.status.id == Some(id) && !is_looking(it))?;
     Some(error(
-        format!(
-            "{} and {} both report the id {id}: correct the myid file in the data directory of \
-             one of them, and restart it",
-            duplicate.report.address.as_ref()?,
-            server.report.address.as_ref()?
+        message!(
+            "duplicate_id",
+            "{first} and {second} both report the id {id}: correct the myid file in the data \
+             directory of one of them, and restart it",
+            first = duplicate.report.address.as_ref()?,
+            second = server.report.address.as_ref()?,
+            id
         ),
-        "only one of them can join the ensemble",
-        "give each server the id of its own server.N line",
+        message!("duplicate_id.why", "only one of them can join the ensemble"),
+        message!(
+            "duplicate_id.advice",
+            "give each server the id of its own server.N line"
+        ),
     ))
 }
 
@@ -172,18 +204,31 @@ pub(super) fn configured_ensemble_differs(server: &Server<'_>) -> Option<Finding
         server.name,
         server.status.ensemble.as_ref()?.configured.as_ref()?,
     );
-    let removed = match is_member(server.view.ensemble, server.report) {
-        Some(false) => "; if it was removed, just stop it",
-        _ => "",
-    };
+    let mut problem = message!(
+        "other_list",
+        "server {server} lists {list} in its zoo.cfg, which differs from the current \
+         configuration; to change the ensemble, restart the other servers with the same list, \
+         otherwise correct the file and restart server {server}",
+        server = name,
+        list
+    );
+    if is_member(server.view.ensemble, server.report) == Some(false) {
+        problem = message!(
+            "other_list.non_member",
+            "{problem}; if it was removed, just stop it",
+            problem
+        );
+    }
     Some(error(
-        format!(
-            "server {name} lists {list} in its zoo.cfg, which differs from the current \
-             configuration; to change the ensemble, restart the other servers with the same \
-             list, otherwise correct the file and restart server {name}{removed}"
+        problem,
+        message!(
+            "other_list.why",
+            "a membership change isn't complete, or the file is out of date"
         ),
-        "a membership change isn't complete, or the file is out of date",
-        "write the same server.N lines on every server, and restart them one by one",
+        message!(
+            "server_lines.advice",
+            "write the same server.N lines on every server, and restart them one by one"
+        ),
     ))
 }
 
@@ -198,16 +243,27 @@ pub(super) fn outdated_lists(view: &View<'_>) -> Vec<Finding> {
     let Some(ensemble) = view.ensemble.filter(|_| !names.is_empty()) else {
         return Vec::new();
     };
-    let names = server_names(names);
+    let names = named_servers(names);
     let mut lines = ensemble.dynamic_file_text();
     // A list of one would otherwise make the server standalone, and it couldn't add members.
     if ensemble.voters().count() == 1 {
         lines += "\nstandaloneEnabled=false";
     }
     vec![warning(
-        format!("{names} started with a server list that is now out of date"),
-        "a server that loses its data needs the current list to find its ensemble",
-        format!("replace the list in zoo.cfg with these lines before the next restart:\n{lines}"),
+        message!(
+            "outdated_list",
+            "{servers} started with a server list that is now out of date",
+            servers = names
+        ),
+        message!(
+            "outdated_list.why",
+            "a server that loses its data needs the current list to find its ensemble"
+        ),
+        message!(
+            "outdated_list.advice",
+            "replace the list in zoo.cfg with these lines before the next restart:\n{lines}",
+            lines
+        ),
     )]
 }
 
@@ -217,9 +273,16 @@ pub(super) fn versions(view: &View<'_>) -> Vec<Finding> {
     let groups = by_value(known.map(|it| (it.status.version.as_str(), it.name)));
     Vec::from_iter((groups.len() > 1).then(|| {
         warning(
-            format!("the servers have different versions: {}", groups.join("; ")),
-            "that's fine during an upgrade, but new features may not work yet",
-            "complete the upgrade",
+            message!(
+                "versions",
+                "the servers have different versions: {versions}",
+                versions = groups.join("; ")
+            ),
+            message!(
+                "versions.why",
+                "that's fine during an upgrade, but new features may not work yet"
+            ),
+            message!("versions.advice", "complete the upgrade"),
         )
     }))
 }
@@ -242,9 +305,21 @@ pub(super) fn clocks(view: &View<'_>) -> Vec<Finding> {
         // values, so that a skew of six hours isn't shown as five.
         let skew = duration(skew + if skew < 10_000 { 0 } else { 999 });
         Some(warning(
-            format!("the clock of server {ahead} is {skew} ahead of server {behind}'s"),
-            "node timestamps, TTLs, log timestamps and certificate checks depend on the clock",
-            "synchronise the clocks with NTP, for example with chrony",
+            message!(
+                "clocks",
+                "the clock of server {ahead} is {skew} ahead of server {behind}'s",
+                ahead,
+                skew,
+                behind
+            ),
+            message!(
+                "clocks.why",
+                "node timestamps, TTLs, log timestamps and certificate checks depend on the clock"
+            ),
+            message!(
+                "clocks.advice",
+                "synchronise the clocks with NTP, for example with chrony"
+            ),
         ))
     });
     Vec::from_iter(compared)
@@ -260,11 +335,20 @@ pub(super) fn unknown_keys(view: &View<'_>) -> Vec<Finding> {
         let affected = servers
             .iter()
             .filter(|(_, it)| it.diagnosis.settings.contains_key(key));
-        let names = server_names(affected.map(|(name, _)| *name));
+        let names = named_servers(affected.map(|(name, _)| *name));
         Some(warning(
-            format!("unknown key {key} on {names}{hint}"),
-            "it has no effect",
-            "correct or remove it, and restart the server",
+            message!(
+                "unknown_key",
+                "unknown key {key} on {servers}{hint}",
+                key,
+                servers = names,
+                hint
+            ),
+            message!("unknown_key.why", "it has no effect"),
+            message!(
+                "unknown_key.advice",
+                "correct or remove it, and restart the server"
+            ),
         ))
     };
     let keys = servers.iter().flat_map(|it| it.1.diagnosis.settings.keys());
@@ -294,21 +378,38 @@ pub(super) fn settings(view: &View<'_>) -> Vec<Finding> {
     }
     let mut findings = Vec::from_iter(missing.into_iter().map(|(names, lines)| {
         let verb = if names.len() == 1 { "lacks" } else { "lack" };
-        let (names, lines) = (server_names(names), lines.join(", "));
+
         warning(
-            format!("{names} {verb} settings that the rest of the ensemble has: {lines}"),
-            "a missing setting gets its default, so the servers may behave differently",
-            "set them on all servers or on none, and restart the changed servers one by one",
+            message!(
+                "missing_settings",
+                "{servers} {verb} settings that the rest of the ensemble has: {settings}",
+                servers = named_servers(names), settings = lines.join(", "); verb = verb
+            ),
+            message!(
+                "missing_settings.why",
+                "a missing setting gets its default, so the servers may behave differently"
+            ),
+            message!(
+                "missing_settings.advice",
+                "set them on all servers or on none, and restart the changed servers one by one"
+            ),
         )
     }));
     if !conflicts.is_empty() {
         findings.push(warning(
-            format!(
-                "settings differ between the servers: {}",
-                conflicts.join(", ")
+            message!(
+                "differing_settings",
+                "settings differ between the servers: {settings}",
+                settings = conflicts.join(", ")
             ),
-            "the servers may behave differently",
-            "use the same values on all servers, and restart the changed servers one by one",
+            message!(
+                "differing_settings.why",
+                "the servers may behave differently"
+            ),
+            message!(
+                "differing_settings.advice",
+                "use the same values on all servers, and restart the changed servers one by one"
+            ),
         ));
     }
     findings

@@ -1,7 +1,8 @@
 //! Health rules for the data corruption and disk problems that a server reports about itself.
 
 use roo_proto::recovery::Cause;
-use roo_units::{DAY_MS, duration};
+use roo_units::message::Message;
+use roo_units::{DAY_MS, duration, message};
 
 use super::Server;
 use crate::health::finding::{Finding, error, warning};
@@ -15,10 +16,21 @@ const REPORT_WINDOW_MS: u64 = DAY_MS;
 pub(super) fn stalled_disk(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     let time = duration(status.health.as_ref()?.stalled_ms?);
     Some(error(
-        format!("server {name} has a stalled disk: it hasn't been able to log writes for {time}"),
-        "the server can't acknowledge writes, so it counts as failed",
-        "check the disk, for example with dmesg and iostat, and what else uses it; the server \
-         resumes automatically when the disk responds",
+        message!(
+            "stalled_disk",
+            "server {server} has a stalled disk: it hasn't been able to log writes for {time}",
+            server = name,
+            time
+        ),
+        message!(
+            "stalled_disk.why",
+            "the server can't acknowledge writes, so it counts as failed"
+        ),
+        message!(
+            "stalled_disk.advice",
+            "check the disk, for example with dmesg and iostat, and what else uses it; the server \
+             resumes automatically when the disk responds"
+        ),
     ))
 }
 
@@ -31,22 +43,44 @@ pub(super) fn recovering(server: &Server<'_>) -> Option<Finding> {
     let (name, cause) = (server.name, health.cause());
     let why = match health.findings.last() {
         Some(last) if cause.is_some_and(Cause::is_fault) => {
-            let (ago, files) = (duration(last.ago_ms), old_files(health));
-            format!("it found damage {ago} ago: {}{files}", last.what)
+            let (ago, what) = (duration(last.ago_ms), with_old_files(&last.what, health));
+            message!(
+                "cause.found_damage",
+                "it found damage {ago} ago: {what}",
+                ago,
+                what
+            )
         }
-        _ => cause.map_or("see its log", explain).to_owned(),
+        _ => cause.map_or_else(|| message!("see_log", "see its log"), explain),
     };
-    let problem = format!("server {name} is recovering, and doesn't count towards a quorum: {why}");
+    let problem = message!(
+        "recovering",
+        "server {server} is recovering, and doesn't count towards a quorum: {cause}",
+        server = name,
+        cause = why
+    );
     Some(match election_blocker(server.view.statuses()) {
         Some(_) => error(
             problem,
-            "it can't repair itself while the ensemble has no leader",
-            "follow the advice for the servers that have no leader",
+            message!(
+                "recovering.blocked_why",
+                "it can't repair itself while the ensemble has no leader"
+            ),
+            message!(
+                "recovering.blocked_advice",
+                "follow the advice for the servers that have no leader"
+            ),
         ),
         None => error(
             problem,
-            "until it has recovered, the ensemble tolerates fewer failures",
-            "keep the other servers running: it repairs itself as soon as it has a leader",
+            message!(
+                "recovering.why",
+                "until it has recovered, the ensemble tolerates fewer failures"
+            ),
+            message!(
+                "recovering.advice",
+                "keep the other servers running: it repairs itself as soon as it has a leader"
+            ),
         ),
     })
 }
@@ -58,23 +92,45 @@ pub(super) fn recent_damage(Server { name, status, .. }: &Server<'_>) -> Option<
         .last()
         .filter(|it| it.ago_ms < REPORT_WINDOW_MS)?;
     let is_forced = health.forced_ago_ms.is_some_and(|ago| ago <= last.ago_ms);
-    let outcome = match is_forced || health.recovering.is_some() {
-        true => "",
-        false => ", and has repaired it",
-    };
-    let (ago, what, files) = (duration(last.ago_ms), &last.what, old_files(health));
+    let (ago, what) = (duration(last.ago_ms), with_old_files(&last.what, health));
     Some(warning(
-        format!("server {name} found damage {ago} ago{outcome}: {what}{files}"),
-        "a disk that has damaged data once may do it again",
-        "unless the files were changed by hand, check the disk, for example with dmesg and \
-         smartctl",
+        match is_forced || health.recovering.is_some() {
+            true => message!(
+                "damage",
+                "server {server} found damage {ago} ago: {what}",
+                server = name,
+                ago,
+                what
+            ),
+            false => message!(
+                "damage.repaired",
+                "server {server} found damage {ago} ago, and has repaired it: {what}",
+                server = name,
+                ago,
+                what
+            ),
+        },
+        message!(
+            "damage.why",
+            "a disk that has damaged data once may do it again"
+        ),
+        message!(
+            "damage.advice",
+            "unless the files were changed by hand, check the disk, for example with dmesg and \
+             smartctl"
+        ),
     ))
 }
 
-fn old_files(health: &HealthStatus) -> String {
+fn with_old_files(what: &str, health: &HealthStatus) -> Message {
     match health.old_files.as_slice() {
-        [] => String::new(),
-        dirs => format!("; its old files are in {}", dirs.join(" and ")),
+        [] => what.into(),
+        dirs => message!(
+            "damage.old_files",
+            "{what}; its old files are in {dirs}",
+            what,
+            dirs = dirs.join(" and ")
+        ),
     }
 }
 
@@ -82,12 +138,21 @@ pub(super) fn forced_recovery(Server { name, status, .. }: &Server<'_>) -> Optio
     let ago_ms = status.health.as_ref()?.forced_ago_ms;
     let ago = duration(ago_ms.filter(|ago| *ago < REPORT_WINDOW_MS)?);
     Some(warning(
-        format!(
-            "server {name} was forced to continue with its remaining data {ago} ago, by `roo \
-                 recover`"
+        message!(
+            "forced_recovery",
+            "server {server} was forced to continue with its remaining data {ago} ago, by `roo \
+             recover`",
+            server = name,
+            ago
         ),
-        "acknowledged writes may have been lost",
-        "check the data of your applications; `roo backup diff` compares it with a backup",
+        message!(
+            "lost_writes.possible_why",
+            "acknowledged writes may have been lost"
+        ),
+        message!(
+            "forced_recovery.advice",
+            "check the data of your applications; `roo backup diff` compares it with a backup"
+        ),
     ))
 }
 
@@ -98,20 +163,37 @@ pub(super) fn failing_disk(Server { name, status, .. }: &Server<'_>) -> Option<F
         .iter()
         .filter(|it| it.ago_ms < REPORT_WINDOW_MS);
     let count = recent.count();
-    let problem =
-        format!("server {name} has a failing disk: it has found damage {count} times within a day");
+    let problem = message!(
+        "failing_disk",
+        "server {server} has a failing disk: it has found damage {count} times within a day",
+        server = name,
+        count
+    );
     Some(match status.ensemble {
         None => error(
             problem,
-            "a standalone server has no other copy of its data",
-            "take a backup now; then move the data directory to another disk, or check the \
-             machine's memory",
+            message!(
+                "failing_disk.standalone_why",
+                "a standalone server has no other copy of its data"
+            ),
+            message!(
+                "failing_disk.standalone_advice",
+                "take a backup now; then move the data directory to another disk, or check the \
+                 machine's memory"
+            ),
         ),
         Some(_) => error(
             problem,
-            "each repair reduces fault tolerance for a while, and after too many, the server stops",
-            "replace the disk, or check the machine's memory; on an empty directory, a member of \
-             an ensemble copies everything from the others",
+            message!(
+                "failing_disk.why",
+                "each repair reduces fault tolerance for a while, and after too many, the server \
+                 stops"
+            ),
+            message!(
+                "failing_disk.advice",
+                "replace the disk, or check the machine's memory; on an empty directory, a member \
+                 of an ensemble copies everything from the others"
+            ),
         ),
     })
 }
@@ -123,26 +205,44 @@ pub(super) fn lost_commits(Server { name, status, .. }: &Server<'_>) -> Option<F
         .filter(|it| !it.lost_files.is_empty())?;
     let dirs = health.lost_files.join(" and ");
     Some(error(
-        format!(
-            "server {name} had acknowledged writes that the ensemble has lost; it keeps them in \
-             {dirs}"
+        message!(
+            "lost_writes",
+            "server {server} had acknowledged writes that the ensemble has lost; it keeps them in \
+             {dirs}",
+            server = name,
+            dirs
         ),
-        "clients were told that these writes had succeeded",
-        "list them with `roo log lost --data-dir DIR`, recover them with `roo restore`, and then move that directory away",
+        message!(
+            "lost_writes.why",
+            "clients were told that these writes had succeeded"
+        ),
+        message!(
+            "lost_writes.advice",
+            "list them with `roo log lost --data-dir DIR`, recover them with `roo restore`, and \
+             then move that directory away"
+        ),
     ))
 }
 
 pub(super) fn digest_mismatch(Server { name, status, .. }: &Server<'_>) -> Option<Finding> {
     status.health.as_ref().filter(|it| it.has_digest_mismatch)?;
     Some(error(
-        format!(
-            "server {name} has a digest mismatch: its data differs from another server's, and no \
-             majority has decided which is right"
+        message!(
+            "digest_mismatch",
+            "server {server} has a digest mismatch: its data differs from another server's, and no \
+             majority has decided which is right",
+            server = name
         ),
-        "clients may read wrong data, and a follower that differs from its leader accepts no new \
-         clients",
-        "start the servers that are down, so that a majority decides; otherwise find out which \
-         data is wrong, and replace it",
+        message!(
+            "digest_mismatch.why",
+            "clients may read wrong data, and a follower that differs from its leader accepts no \
+             new clients"
+        ),
+        message!(
+            "digest_mismatch.advice",
+            "start the servers that are down, so that a majority decides; otherwise find out which \
+             data is wrong, and replace it"
+        ),
     ))
 }
 

@@ -42,7 +42,7 @@ fn findings(change: Change) -> Vec<Finding> {
 
 /// The problems after such a change, one on each line.
 fn problems(change: Change) -> String {
-    Vec::from_iter(findings(change).into_iter().map(|it| it.problem)).join("\n")
+    Vec::from_iter(findings(change).into_iter().map(|it| it.problem.text)).join("\n")
 }
 
 /// The first finding of a rule.
@@ -77,7 +77,7 @@ fn what_all_servers_report_about_credentials_is_shown_once() {
     let servers = [1, 2].map(|id| diagnosed(&id.to_string(), follower(id), change));
     let found = status(servers.into()).findings;
     assert_eq!(
-        Vec::from_iter(found.iter().map(|it| (it.severity, &*it.problem))),
+        Vec::from_iter(found.iter().map(|it| (it.severity, &*it.problem.text))),
         [
             (Severity::Warning, "the certificate expires in 3d"),
             (Severity::Note, "the CA isn't saved")
@@ -245,7 +245,7 @@ fn secret_session_passwords_are_suggested() {
         );
         let findings = status(vec![server]).findings;
         assert_eq!(findings.len(), 1, "{findings:?}");
-        assert!(findings[0].advice.contains(remedy), "{findings:?}");
+        assert!(findings[0].advice.text.contains(remedy), "{findings:?}");
     }
 }
 
@@ -272,7 +272,7 @@ fn the_advice_without_a_leader_depends_on_the_other_servers() {
     ] {
         let named = |it: ServerStatus| report(&it.id.unwrap().to_string(), Ok(it));
         let found = find(Rule::NotServing, servers.into_iter().map(named).collect()).unwrap();
-        assert!(found.advice.contains(expected), "{found:?}");
+        assert!(found.advice.text.contains(expected), "{found:?}");
     }
 }
 
@@ -289,8 +289,11 @@ fn a_refusal_says_itself_what_to_do() {
             ago_ms: 0,
         });
         let findings = status(vec![report("3", Ok(server))]).findings;
-        assert_eq!((findings.len(), &*findings[0].problem), (1, expected));
-        assert!(!findings[0].advice.contains("firewall"), "{findings:?}");
+        assert_eq!((findings.len(), &*findings[0].problem.text), (1, expected));
+        assert!(
+            !findings[0].advice.text.contains("firewall"),
+            "{findings:?}"
+        );
     }
 }
 
@@ -303,7 +306,7 @@ fn a_server_that_is_down_is_one_problem() {
         down.address = Some("h:3".into());
         let findings = status(vec![report("1", Ok(other.clone())), down]).findings;
         let expected = format!("server {name} is unreachable{at} (connection refused)");
-        assert_eq!((findings.len(), &findings[0].problem), (1, &expected));
+        assert_eq!((findings.len(), &findings[0].problem.text), (1, &expected));
         assert_eq!(findings[0].server.as_deref(), Some(name));
     }
 }
@@ -318,7 +321,7 @@ fn a_server_with_a_full_disk_is_the_problem() {
         "server 1 has had no leader for 61s; it cannot reach servers 2 and 3",
     ];
     assert_eq!(
-        Vec::from_iter(findings.iter().map(|it| &it.problem)),
+        Vec::from_iter(findings.iter().map(|it| &it.problem.text)),
         expected
     );
 }
@@ -329,10 +332,14 @@ fn a_copied_id_is_explained() {
     let original = report("3", Ok(leader()));
     let findings = status(vec![copy, original.clone()]).findings;
     let expected = "127.0.0.1:3 and 127.0.0.1:2 both report the id 3: correct the myid file";
-    assert!(findings.iter().any(|it| it.problem.starts_with(expected)));
+    assert!(
+        findings
+            .iter()
+            .any(|it| it.problem.text.starts_with(expected))
+    );
     // One server at two addresses.
     let findings = status(vec![original, report("4", Ok(leader()))]).findings;
-    assert!(!findings.iter().any(|it| it.problem.contains("myid")));
+    assert!(!findings.iter().any(|it| it.problem.text.contains("myid")));
 }
 
 #[test]
@@ -380,7 +387,7 @@ fn a_mixed_ensemble_is_told_which_checks_are_off() {
         )
     };
     assert_eq!(beside_apache(Product::Apache), None);
-    let problem = beside_apache(Product::RooKeeper).unwrap().problem;
+    let problem = beside_apache(Product::RooKeeper).unwrap().problem.text;
     assert!(
         problem.starts_with("Apache ZooKeeper runs on server 2, without"),
         "{problem}"

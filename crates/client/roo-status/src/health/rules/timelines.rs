@@ -4,8 +4,9 @@
 //! `roo recover`. Each branch is a *timeline*.
 
 use roo_proto::lineage::Branch;
+use roo_units::message;
 
-use super::{Server, server_names};
+use super::{Server, named_servers};
 use crate::health::View;
 use crate::health::finding::{Finding, error, note, warning};
 use crate::status::{Peer, Product, Role};
@@ -14,12 +15,21 @@ use crate::status::{Peer, Product, Role};
 pub(super) fn rival_leader(server: &Server<'_>) -> Option<Finding> {
     let id = server.status.ensemble.as_ref()?.rival_leaders.first()?;
     Some(error(
-        format!(
-            "server {} is the leader, but so is server {id}",
-            server.name
+        message!(
+            "rival_leader",
+            "server {server} is the leader, but so is server {peer}",
+            server = server.name,
+            peer = id
         ),
-        "each side accepts writes that the other doesn't see",
-        "stop the servers of one side, list the current servers in their zoo.cfg or its dynamicConfigFile, and run `roo recover zoo.cfg --rejoin` on each",
+        message!(
+            "rival_leader.why",
+            "each side accepts writes that the other doesn't see"
+        ),
+        message!(
+            "rival_leader.advice",
+            "stop the servers of one side, list the current servers in their zoo.cfg or its \
+             dynamicConfigFile, and run `roo recover zoo.cfg --rejoin` on each"
+        ),
     ))
 }
 
@@ -30,12 +40,22 @@ pub(super) fn other_history(server: &Server<'_>, peer: &Peer) -> Option<Finding>
     let learners = server.status.ensemble.as_ref()?.learners.as_ref()?;
     learners.iter().all(|it| it.id != id).then(|| {
         error(
-            format!(
-                "server {} is the leader, but its history is unrelated to that of server {id}",
-                server.name
+            message!(
+                "other_history",
+                "server {server} is the leader, but its history is unrelated to that of server \
+                 {peer}",
+                server = server.name,
+                peer = id
             ),
-            "clients don't see the writes that the other server has",
-            "see that server's log, and keep its data directory until you know which data is right",
+            message!(
+                "other_history.why",
+                "clients don't see the writes that the other server has"
+            ),
+            message!(
+                "other_history.advice",
+                "see that server's log, and keep its data directory until you know which data is \
+                 right"
+            ),
         )
     })
 }
@@ -47,16 +67,36 @@ pub(super) fn new_timeline(view: &View<'_>) -> Vec<Finding> {
         let timeline = status.ensemble.as_ref()?.timeline.as_ref()?;
         let cause = match Branch::from_name(&timeline.cause)? {
             Branch::FirstStart => return None,
-            Branch::EmptyVoter => "the election needed the vote of a server without data",
-            Branch::Standalone => "a member ran as a standalone server",
-            Branch::Restore => "all servers were restored or moved",
-            Branch::ForcedRecovery => "`roo recover` was run",
+            Branch::EmptyVoter => message!(
+                "new_timeline.empty_voter",
+                "the election needed the vote of a server without data"
+            ),
+            Branch::Standalone => message!(
+                "new_timeline.standalone",
+                "a member ran as a standalone server"
+            ),
+            Branch::Restore => {
+                message!("new_timeline.restore", "all servers were restored or moved")
+            }
+            Branch::ForcedRecovery => message!("new_timeline.forced", "`roo recover` was run"),
         };
         let (epoch, after) = (timeline.epoch, timeline.after?);
         Some(note(
-            format!("epoch {epoch} began a new timeline after zxid {after}, because {cause}"),
-            "any later writes of the previous timeline were discarded",
-            "if a server returns with such writes, `roo log lost --data-dir DIR` lists them",
+            message!(
+                "new_timeline",
+                "epoch {epoch} began a new timeline after zxid {after}, because {cause}",
+                epoch,
+                after,
+                cause
+            ),
+            message!(
+                "new_timeline.why",
+                "any later writes of the previous timeline were discarded"
+            ),
+            message!(
+                "new_timeline.advice",
+                "if a server returns with such writes, `roo log lost --data-dir DIR` lists them"
+            ),
         ))
     }))
 }
@@ -72,11 +112,17 @@ pub(super) fn unchecked_servers(server: &Server<'_>) -> Option<Finding> {
         .find(|it| is_forced && it.is_joining && !is_checked(it.id))?
         .id;
     Some(warning(
-        format!(
-            "server {id} wasn't checked for lost writes: run `roo status -s ADDRESS` with its address"
+        message!(
+            "lost_writes.unchecked",
+            "server {server} wasn't checked for lost writes: run `roo status -s ADDRESS` with its \
+             address",
+            server = id
         ),
-        "acknowledged writes may have been lost",
-        "follow the steps above",
+        message!(
+            "lost_writes.possible_why",
+            "acknowledged writes may have been lost"
+        ),
+        message!("follow_steps", "follow the steps above"),
     ))
 }
 
@@ -89,14 +135,22 @@ pub(super) fn apache_members(view: &View<'_>) -> Vec<Finding> {
     let is_mixed =
         running(Product::Apache).next().is_some() && running(Product::RooKeeper).next().is_some();
     Vec::from_iter(is_mixed.then(|| {
-        let names = server_names(running(Product::Apache).map(|it| it.name));
+        let names = named_servers(running(Product::Apache).map(|it| it.name));
         note(
-            format!(
-                "Apache ZooKeeper runs on {names}, without the checks for emptied, copied and \
-                 rolled-back directories, for diverged histories, and for differing data"
+            message!(
+                "apache_members",
+                "Apache ZooKeeper runs on {servers}, without the checks for emptied, copied and \
+                 rolled-back directories, for diverged histories, and for differing data",
+                servers = names
             ),
-            "a mistake with a data directory can lose writes without an alert",
-            "complete the migration before you restore or replace a data directory",
+            message!(
+                "apache_members.why",
+                "a mistake with a data directory can lose writes without an alert"
+            ),
+            message!(
+                "apache_members.advice",
+                "complete the migration before you restore or replace a data directory"
+            ),
         )
     }))
 }

@@ -11,6 +11,7 @@ use hyper::http::request::Parts;
 use roo_base::limits;
 use roo_gateway::{Problem, spawn_blocking_with_permit};
 use roo_server::access::{Principal, Refusal};
+use roo_units::message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -74,13 +75,18 @@ impl FromRequestParts<Arc<ConsoleState>> for Call {
     ) -> Result<Self, Problem> {
         let caller = head.extensions.remove::<Arc<Caller>>();
         let Some((backend, caller)) = state.app.backend().cloned().zip(caller) else {
-            let text = "The server is still loading its data. Try again in a moment.";
-            return Err(ConsoleError::Failed(text.into()).into());
+            let text = message!(
+                "error.loading",
+                "The server is still loading its data. Try again in a moment."
+            );
+            return Err(ConsoleError::Failed(text).into());
         };
         let session = state.sessions.find(&backend.admin, &caller, &head.headers);
         if !head.method.is_safe() && !state.sessions.has_valid_token(&session, &head.headers) {
-            let text =
-                "This request doesn't come from the console, or its page is too old: reload it.";
+            let text = message!(
+                "error.stale_page",
+                "This request doesn't come from the console, or its page is too old: reload it."
+            );
             return Err(Problem::forbidden(text));
         }
         Ok(Self {
@@ -100,21 +106,35 @@ impl Call {
         let text = match self.session.refusal {
             None => return Ok(()),
             Some(Refusal::LoginRequired) => {
-                "Log in to see nodes: this server requires one of the schemes in enforce.auth.schemes. \
-                 `roo console` uses the login of the command line."
+                message!(
+                    "error.login_enforced",
+                    "Log in to see nodes: this server requires one of the schemes in \
+                     enforce.auth.schemes. `roo console` uses the login of the command line."
+                )
             }
             Some(Refusal::CertificateRequired) => {
-                "This server's clients need a certificate. To see nodes, run `roo console` with one. \
-                 If everybody who reaches this port may see them, set \
-             admin.api.enabled=true."
+                message!(
+                    "error.certificate_required",
+                    "This server's clients need a certificate. To see nodes, run `roo console` \
+                     with one. If everybody who reaches this port may see them, set \
+                     admin.api.enabled=true."
+                )
             }
             Some(Refusal::UnknownProxy) => {
-                "Your address is unknown behind this proxy. Log in to see nodes, as a user of the \
-             server's JAAS file, or set IPAuthenticationProvider.usexforwardedfor=true."
+                message!(
+                    "error.unknown_proxy",
+                    "Your address is unknown behind this proxy. Log in to see nodes, as a user of \
+                     the server's JAAS file, or set \
+                     IPAuthenticationProvider.usexforwardedfor=true."
+                )
             }
             Some(_) => {
-                "Log in to see nodes, as a user of the server's JAAS file or with a client certificate. \
-             If everybody who reaches this port may see them, set admin.api.enabled=true."
+                message!(
+                    "error.login_required",
+                    "Log in to see nodes, as a user of the server's JAAS file or with a client \
+                     certificate. If everybody who reaches this port may see them, set \
+                     admin.api.enabled=true."
+                )
             }
         };
         Err(Problem::new(StatusCode::UNAUTHORIZED, "NO_AUTH", text))
@@ -132,7 +152,7 @@ impl Call {
         body: Body,
         max: usize,
     ) -> Result<T, Problem> {
-        let invalid = |why: &str| Problem::bad_request(&format!("Invalid request: {why}."));
+        let invalid = |why: &str| Problem::bad_request(format!("Invalid request: {why}."));
         let body = self.backend.gateway.receive_body(body, max).await;
         let body = body.map_err(|problem| match problem.status() {
             StatusCode::PAYLOAD_TOO_LARGE => {
@@ -173,7 +193,7 @@ pub(super) fn json_response(value: &impl Serialize) -> Response {
 
 impl From<ConsoleError> for Problem {
     fn from(error: ConsoleError) -> Self {
-        let text = &error.to_string();
+        let text = error.message();
         match error {
             ConsoleError::NoNode | ConsoleError::NoSession => {
                 Self::new(StatusCode::NOT_FOUND, "NO_NODE", text)
@@ -190,7 +210,7 @@ impl From<ConsoleError> for Problem {
             ConsoleError::Failed(_) => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", text)
             }
-            ConsoleError::DataDirUnreadable => Self::internal(text),
+            ConsoleError::DataDirUnreadable => Self::internal(&text.text),
         }
     }
 }

@@ -17,6 +17,7 @@ use roo_proto::acl::Acl;
 use roo_proto::ids::Zxid;
 use roo_server::access::Principal;
 use roo_status::hexadecimal;
+use roo_units::message;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -115,8 +116,11 @@ pub(super) fn routes() -> Router {
     });
     let delete = mutation(async |console, user, Delete { path, name, nodes }| {
         if path.rsplit('/').next() != Some(&name) {
-            let text = "This isn't the name of the node that would be deleted.";
-            return Err(ConsoleError::Invalid(text.into()));
+            let text = message!(
+                "error.wrong_name",
+                "This isn't the name of the node that would be deleted."
+            );
+            return Err(ConsoleError::Invalid(text));
         }
         console.delete(user, &path, nodes).await
     });
@@ -155,7 +159,10 @@ where
 fn authorize(call: &Call) -> Result<(), Problem> {
     let session = &call.session;
     if call.state.app.config.console != ConsoleMode::Write || session.writing_ms.is_none() {
-        let text = "Changes are off. Turn them on first: they stay on for 15 minutes.";
+        let text = message!(
+            "error.changes_off",
+            "Changes are off. Turn them on first: they stay on for 15 minutes."
+        );
         return Err(Problem::forbidden(text));
     }
     call.check_login()?;
@@ -182,7 +189,10 @@ async fn log_out(call: Call) -> StatusCode {
 async fn switch_write_mode(call: Call, body: Body) -> Result<Response, Problem> {
     let WritingSwitch { on } = call.read_json(body, MAX_BODY_BYTES).await?;
     if on && call.state.app.config.console != ConsoleMode::Write {
-        let text = "This console is read-only: set console=write to allow changes.";
+        let text = message!(
+            "error.read_only",
+            "This console is read-only: set console=write to allow changes."
+        );
         return Err(Problem::forbidden(text));
     }
     let remaining_ms = call.state.sessions.set_write_mode(&call.session, on);
@@ -214,7 +224,10 @@ async fn take_snapshot(call: Call) -> Result<Response, Problem> {
         .authorize_snapshot(&call.session.principal)?;
     let rate_limit = &call.state.app.rate_limits.snapshot;
     if !rate_limit.try_acquire(std::time::Instant::now()) {
-        let text = "A snapshot was just taken. Try again later.";
+        let text = message!(
+            "error.recent_snapshot",
+            "A snapshot was just taken. Try again later."
+        );
         return Err(Problem::throttled(text));
     }
     let file = crate::http::snapshot::write(&call.backend).await;

@@ -215,5 +215,5 @@ fn path(mut query: Query) -> String {
 
 fn session_id(name: &str, text: &str) -> Result<i64, ConsoleError> {
     hexadecimal::parse(text)
-        .ok_or_else(|| ConsoleError::Invalid(format!("{name} isn't a session.")))
+        .ok_or_else(|| ConsoleError::Invalid(format!("{name} isn't a session.").into()))
 }

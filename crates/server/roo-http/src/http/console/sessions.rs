@@ -20,6 +20,7 @@ use roo_kerberos::constant_time_eq;
 use roo_proto::acl::Id;
 use roo_server::access::{self, Principal, Refusal, SUPER};
 use roo_server::admin::Admin;
+use roo_units::message;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -205,8 +206,10 @@ impl ConsoleSessions {
         login: &Login,
     ) -> Result<HeaderValue, Problem> {
         if is_superuser(admin, login) {
-            let text =
-                "The console never acts as the superuser. Log in as another user, or use roo.";
+            let text = message!(
+                "error.superuser",
+                "The console never acts as the superuser. Log in as another user, or use roo."
+            );
             return Err(Problem::forbidden(text));
         }
         let ids = verify_login(admin, session, login)
@@ -273,7 +276,7 @@ impl ConsoleSessions {
 fn login_problem(denied: Denied) -> Problem {
     match denied {
         Denied::WrongCredentials => {
-            let text = "The user or the password is wrong.";
+            let text = message!("error.wrong_password", "The user or the password is wrong.");
             Problem::new(StatusCode::UNAUTHORIZED, "AUTH_FAILED", text)
         }
         Denied::TooLong => {

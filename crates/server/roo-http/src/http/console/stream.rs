@@ -14,6 +14,7 @@ use roo_gateway::Problem;
 use roo_gateway::http::Query;
 use roo_gateway::rest::EVENT_STREAM;
 use roo_telemetry::counters::Counters;
+use roo_units::message;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, timeout};
@@ -41,8 +42,11 @@ pub(super) fn route() -> Route {
 async fn open(call: Call) -> Result<Response, Problem> {
     let Ok(permit) = Arc::clone(&call.state.stream_permits).try_acquire_owned() else {
         Counters::inc(&call.backend.admin.shared.stats.counters.console_streams);
-        let text = "Too many console tabs are open. Close some, or use another server.";
-        return Err(ConsoleError::Failed(text.into()).into());
+        let text = message!(
+            "error.too_many_tabs",
+            "Too many console tabs are open. Close some, or use another server."
+        );
+        return Err(ConsoleError::Failed(text).into());
     };
     call.caller.release_permit();
     let path = parameter(&mut Query::parse(call.uri.query()), "path");

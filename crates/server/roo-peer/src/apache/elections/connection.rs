@@ -176,7 +176,10 @@ impl Connection {
             let (refused_peer, caller) = (RefusedPeer::Caller(self.peer), format!("server {peer}"));
             login::report_sasl_disabled(&self.shared, &refused_peer, &caller);
         } else {
-            tracing::warn!("closing the election connection with server {peer}: it sent {error}");
+            tracing::warn!(
+                name: "peers.invalid_vote",
+                "closing the election connection with server {peer}: it sent {error}"
+            );
         }
     }
 

@@ -30,7 +30,7 @@ impl Admin {
             .map(|it| Problem {
                 at_ms: it.at,
                 level: it.level.name().into(),
-                text: it.text,
+                text: it.message.text,
             })
             .collect()
     }
@@ -56,12 +56,16 @@ impl Admin {
             problem: it.problem,
             remedy: it.remedy,
         });
+        let exposures = config.exposures(shared.ensemble.has_secret);
+        let remedy = config.exposure_remedy();
         Diagnosis {
             backup_failure: failure.map(|failure| failure.why),
             problems: self.problems(),
             settings: settings.collect(),
-            exposures: config.exposures(shared.ensemble.has_secret),
-            exposure_remedy: Some(config.exposure_remedy()),
+            exposures: exposures.iter().map(|it| it.text.clone()).collect(),
+            exposure_remedy: Some(remedy.text.clone()),
+            exposure_messages: Some(exposures),
+            exposure_remedy_message: Some(remedy),
             expirations: shared.ensemble_expirations(),
             trust_advice: advice.collect(),
             has_open_session_passwords: !shared.session_secrets.are_used(),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use roo_proto::ids::ServerId;
 use roo_status::responses::Transfer;
+use roo_units::message;
 use roo_units::server_list;
 use roo_zab::Zab;
 use roo_zab::message::TransferReason;
@@ -55,9 +56,10 @@ pub(in crate::admin) fn transfer(context: &mut Context, call: &Call) -> Result<R
     }
     let deadline = Instant::now() + TIMEOUT;
     let mut remaining = targets.iter();
-    let why = format!(
-        "requested by {}",
-        client_name(call.principal.address, &call.principal.ids)
+    let why = message!(
+        "handover_cause.requested",
+        "requested by {client}",
+        client = client_name(call.principal.address, &call.principal.ids)
     );
     let reason = TransferReason::Requested;
     let transfer = |to| handover::transfer(admin, to, zab.epoch, deadline, reason, &why);

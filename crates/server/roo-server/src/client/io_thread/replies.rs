@@ -55,6 +55,7 @@ struct SlowRequest {
 impl SlowRequest {
     fn log(&self) {
         tracing::warn!(
+            name: "slow_request",
             client = %self.client,
             session = %self.session,
             op = op_code::name(self.op),
