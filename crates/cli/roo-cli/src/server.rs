@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use clap::{Args, FromArgMatches};
 use roo_command::failure::{Exit, Failure, exit_with};
+use roo_command::line_tag;
 use roo_command::output::Output;
 use roo_command::terminal;
 use roo_config::parse::Settings;
@@ -102,6 +103,9 @@ pub(crate) struct ServerArguments {
     /// `--temporary` starts its servers with this.
     #[arg(long, hide = true)]
     supervised: bool,
+    /// Tag the lines of the output. `roo ensemble up` starts its servers with this.
+    #[arg(long, hide = true)]
+    tag_lines: bool,
     /// Admin port; 0 chooses a free one.
     #[arg(long, value_name = "PORT")]
     admin_port: Option<String>,
@@ -267,6 +271,7 @@ fn survive_closed_pipes() {
 
 fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Result<(), Failure> {
     report_panics();
+    logging::HAS_TAGS.store(arguments.tag_lines, std::sync::atomic::Ordering::Relaxed);
     let config = configure(&mut settings, arguments, arguments.purpose());
     let config = match config.and_then(|it| enter_container(it, &mut settings, arguments)) {
         Ok(config) => config,
@@ -568,7 +573,10 @@ fn print_banner(running: &ServerWithHttp, data_dir: &Path) {
     let server = &running.server;
     let version = VERSION.split(',').next().unwrap_or_default();
     let roo_version = env!("CARGO_PKG_VERSION");
-    let mut text = format!("RooKeeper {roo_version} (speaks ZooKeeper {version})\n");
+    let banner = |text| logging::tagged(line_tag::BANNER, text);
+    let mut text = banner(format!(
+        "RooKeeper {roo_version} (speaks ZooKeeper {version})\n"
+    ));
     match server.address() {
         Some(address) => {
             let host = if address.ip().is_unspecified() {
@@ -577,10 +585,10 @@ fn print_banner(running: &ServerWithHttp, data_dir: &Path) {
                 address.ip().to_string()
             };
             let (data, port) = (data_dir.display(), address.port());
-            text.push_str(&format!(
+            text.push_str(&banner(format!(
                 "  listening  {address}\n  data       {data}\n  connect    zkCli.sh -server \
                  {host}:{port}\n"
-            ));
+            )));
         }
         None if server.secure_address().is_none() => text.push_str(
             "  not listening for clients: clientPort isn't set
@@ -589,15 +597,18 @@ fn print_banner(running: &ServerWithHttp, data_dir: &Path) {
         None => {}
     }
     if let Some(address) = server.secure_address() {
-        text.push_str(&format!("  with TLS   {address}\n"));
+        text.push_str(&banner(format!("  with TLS   {address}\n")));
     }
     if let Some(url) = running.admin_url() {
-        text.push_str(&format!("  admin      {url}\n"));
+        text.push_str(&banner(format!("  admin      {url}\n")));
     }
     if let Some(url) = running.console_url() {
-        text.push_str(&format!("  console    {url}\n"));
+        text.push_str(&logging::tagged(
+            line_tag::CONSOLE,
+            format!("  console    {url}\n"),
+        ));
     }
-    text.push_str("  stop       ctrl-C or SIGTERM\n");
+    text.push_str(&banner("  stop       ctrl-C or SIGTERM\n".into()));
     if !crate::IS_OPTIMISED {
         text.push_str(
             "  build      unoptimised and slow; for production, use cargo build --release\n",

@@ -7,11 +7,13 @@
 //! - [`errors`]: the messages for operations that a server refused.
 //! - [`quotas`]: copies quotas along with their nodes.
 //! - [`staging`]: writes files under a temporary name.
+//! - [`line_tag`]: marks the lines of a server's output for `roo ensemble up`.
 #![warn(clippy::print_stderr)]
 
 pub mod connect;
 pub mod errors;
 pub mod failure;
+pub mod line_tag;
 pub mod node_format;
 pub mod output;
 pub mod quotas;

@@ -21,6 +21,7 @@ use roo_units::message::Message;
 use crate::line_file::LineFile;
 
 /// The target of log lines that are in the event log already, and need no further rate limit.
+/// Their only field is the event's `id`, which isn't printed.
 pub const TARGET: &str = "roo_events";
 
 /// The memory for the events of one kind. Details have as much again.
@@ -121,11 +122,12 @@ impl EventLog {
             *count += 1;
             event.is_detail = *count > MAX_LINES_PER_STORM;
         }
+        let id = event.message.id.as_deref();
         match event.level {
             _ if event.is_detail => {}
-            Level::Info => tracing::info!(target: TARGET, "{event}"),
-            Level::Warning => tracing::warn!(target: TARGET, "{event}"),
-            Level::Error => tracing::error!(target: TARGET, "{event}"),
+            Level::Info => tracing::info!(target: TARGET, id, "{event}"),
+            Level::Warning => tracing::warn!(target: TARGET, id, "{event}"),
+            Level::Error => tracing::error!(target: TARGET, id, "{event}"),
         }
         self.add(event);
     }

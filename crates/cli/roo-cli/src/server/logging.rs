@@ -14,11 +14,12 @@ mod writer;
 use std::collections::HashMap;
 use std::fmt::{self, Debug, Write as _};
 use std::io::{self, IsTerminal, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use roo_command::terminal;
+use roo_command::{line_tag, terminal};
 use roo_config::LogFormat;
 use roo_status::events::{self, Kind};
 use roo_telemetry::event_log::{self, EventLog};
@@ -47,6 +48,17 @@ const PERIOD: Duration = Duration::from_secs(60);
 static STDERR: OnceLock<Arc<Writer>> = OnceLock::new();
 
 static EVENTS: OnceLock<Arc<EventLog>> = OnceLock::new();
+
+/// Whether lines get a [`line_tag`].
+pub(super) static HAS_TAGS: AtomicBool = AtomicBool::new(false);
+
+/// Adds a tag to the lines of a text, if `roo ensemble up` reads them.
+pub(super) fn tagged(tag: &str, text: String) -> String {
+    match HAS_TAGS.load(Ordering::Relaxed) {
+        true => line_tag::add(tag, &text),
+        false => text,
+    }
+}
 
 /// Changes the level of a running log.
 pub(super) struct LogLevel(reload::Handle<EnvFilter, Registry>);
@@ -179,11 +191,16 @@ impl<S: Subscriber> Layer<S> for Log {
             ..Line::default()
         };
         event.record(&mut line);
-        write(if is_recorded {
-            self.0.format(level, &line)
-        } else {
-            self.0.record(level, &line)
-        });
+        let id = is_recorded.then(|| line.fields.pop()).flatten();
+        let text = match is_recorded {
+            true => self.0.format(level, &line),
+            false => self.0.record(level, &line),
+        };
+        if level == Level::INFO && self.0.format == LogFormat::Text {
+            let id = id.as_ref().and_then(|(_, id)| id.as_str());
+            return write(tagged(id.unwrap_or(line_tag::INFO), text));
+        }
+        write(text);
     }
 }
 

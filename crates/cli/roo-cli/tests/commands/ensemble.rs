@@ -31,7 +31,7 @@ fn a_new_ensemble_gets_the_given_ports_and_settings() {
     let address = |port| ([127, 0, 0, 1], port).into();
     Session::open_soon(address(client)).unwrap();
     let conf = four_letter_word(address(client), "conf").unwrap();
-    running.await_log(&format!("127.0.0.1:{admin}"));
+    running.await_log(&format!("console  http://127.0.0.1:{admin}"));
     let ruok = fetch(address(admin), "/commands/ruok");
     running.signal("TERM");
     running.ended().assert_code(0);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use roo_command::line_tag;
 use roo_command::terminal::{escape, print_json, print_raw};
 use serde_json::json;
 
@@ -39,41 +40,33 @@ impl Screen {
     }
 
     pub(super) fn print_server_log(&mut self, id: u16, line: &str) {
+        let (tag, line) = line_tag::split(line);
         if self.is_json {
             let _ = print_json(&json!({ "server": id, "log": line }));
             return;
         }
-        if let Some(url) = line.strip_prefix("  console    ")
+        if tag == Some(line_tag::CONSOLE)
+            && let Some((_, url)) = line.rsplit_once(' ')
             && id == 1
             && !std::mem::replace(&mut self.has_shown_console, true)
         {
             return self.print_line("console ", url);
         }
-        if self.is_routine(id, line) {
+        if tag.is_some_and(|tag| self.is_routine(id, tag)) {
             return;
         }
         let colour = COLOURS[usize::from(id.saturating_sub(1)) % COLOURS.len()];
         self.print_line(&self.label(&id.to_string(), colour), &escape(line));
     }
 
-    /// Whether a line belongs to a server's banner, or to an uneventful start.
-    fn is_routine(&mut self, id: u16, line: &str) -> bool {
-        const BANNER: [&str; 8] = [
-            "RooKeeper ",
-            "  listening ",
-            "  data ",
-            "  connect ",
-            "  with TLS ",
-            "  admin ",
-            "  console ",
-            "  stop ",
-        ];
-        let (is_starting, is_elected) = (self.is_starting(), line.contains("elected leader"));
-        if is_elected || line.ends_with("ms after starting") {
+    /// Whether a line with this tag belongs to a server's banner, or to an uneventful start.
+    fn is_routine(&mut self, id: u16, tag: &str) -> bool {
+        let is_starting = self.is_starting();
+        let is_elected = tag.split('.').next() == Some("elected");
+        if is_elected || tag == "leader_found.after_start" {
             self.starting.remove(&id);
         }
-        BANNER.iter().any(|it| line.starts_with(it))
-            || (is_starting && line.contains(" INFO ") && !is_elected)
+        matches!(tag, line_tag::BANNER | line_tag::CONSOLE) || (is_starting && !is_elected)
     }
 
     fn is_starting(&self) -> bool {

@@ -304,6 +304,7 @@ impl Runner<'_> {
         command
             .args(["--id", &id.to_string(), "--peers", &peers.join(",")])
             .args(["-D", &admin_setting(id, self.options.admin_port)?])
+            .arg("--tag-lines")
             .args(self.tls_settings())
             .args(self.options.arguments())
             // Without the allocator's variable, the server would re-execute itself to set it, and
