@@ -19,15 +19,23 @@ pub struct SslKeys {
     pub other: TlsSettings,
 }
 
+/// The values that a key accepts.
+type Words = &'static [&'static str];
+
 impl SslKeys {
     /// Sets a key, given without its prefix, and returns whether it is known. An empty value means
     /// the default, except for `crl` and `ocsp`.
     ///
     /// # Errors
     /// If the value is invalid. The error lists the accepted values.
-    pub fn set(&mut self, key: &str, value: &str) -> Result<bool, &'static str> {
+    pub fn set(&mut self, key: &str, value: &str) -> Result<bool, Words> {
         let list = value.split(',').map(str::trim).filter(|it| !it.is_empty());
-        let flag = || value.to_ascii_lowercase().parse().or(Err("true or false"));
+        let flag = || {
+            value
+                .to_ascii_lowercase()
+                .parse()
+                .or(Err(["true", "false"].as_slice()))
+        };
         let other = &mut self.other;
         match key.rsplit_once('.').unwrap_or((key, "")) {
             ("keyStore", part) => return self.key_store.set(part, value),
@@ -76,7 +84,7 @@ impl StoreKeys {
         }
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<bool, &'static str> {
+    fn set(&mut self, key: &str, value: &str) -> Result<bool, Words> {
         match key {
             "location" => self.path = unless_empty(value),
             "type" => self.kind = store_kind(value)?,
@@ -104,22 +112,22 @@ fn unless_empty<'a, T: From<&'a str>>(value: &'a str) -> Option<T> {
     (!value.is_empty()).then(|| value.into())
 }
 
-fn client_auth(value: &str) -> Result<ClientAuth, &'static str> {
+fn client_auth(value: &str) -> Result<ClientAuth, Words> {
     match value.to_ascii_lowercase().as_str() {
         "need" | "" => Ok(ClientAuth::Need),
         "want" => Ok(ClientAuth::Want),
         "none" => Ok(ClientAuth::None),
-        _ => Err("need, want or none"),
+        _ => Err(&["need", "want", "none"]),
     }
 }
 
-fn store_kind(value: &str) -> Result<Option<StoreKind>, &'static str> {
+fn store_kind(value: &str) -> Result<Option<StoreKind>, Words> {
     match value.to_ascii_uppercase().as_str() {
         "" => Ok(None),
         "JKS" => Ok(Some(StoreKind::Jks)),
         "PKCS12" => Ok(Some(StoreKind::Pkcs12)),
         "PEM" => Ok(Some(StoreKind::Pem)),
         "BCFKS" => Ok(Some(StoreKind::Bcfks)),
-        _ => Err("PEM, PKCS12 or JKS"),
+        _ => Err(&["PEM", "PKCS12", "JKS"]),
     }
 }

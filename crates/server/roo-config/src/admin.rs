@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roo_tls::ServerTls;
 
-use super::read::{ceiling, flag, list, millis, one_of, within};
+use super::read::{Read, ceiling, flag, list, millis, one_of, within};
 use super::table::settings;
 
 /// What the web console may do.
@@ -113,7 +113,7 @@ impl AdminConfig {
 }
 
 /// Parses a URL path, and removes trailing slashes.
-fn url(text: &str, _: String) -> Result<String, String> {
+fn url(text: &str, _: String) -> Read<String> {
     let path = text.trim_end_matches('/');
     let is_path = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
     let path = Some(path).filter(|_| is_path && !path.contains(['?', '#', '%']));
@@ -122,7 +122,7 @@ fn url(text: &str, _: String) -> Result<String, String> {
 }
 
 /// Parses a comma-separated list of origins, as browsers send them in the header `Origin`.
-fn origins(text: &str, _: Vec<String>) -> Result<Vec<String>, String> {
+fn origins(text: &str, _: Vec<String>) -> Read<Vec<String>> {
     let origins = text.split(',').map(str::trim).filter(|it| !it.is_empty());
     let origins: Vec<String> = origins.map(str::to_ascii_lowercase).collect();
     let is_origin = |origin: &String| {
@@ -136,7 +136,7 @@ fn origins(text: &str, _: Vec<String>) -> Result<Vec<String>, String> {
 
 /// Parses the idle timeout in ms. 0 selects the default, whereas Apache's server would never close
 /// idle connections.
-fn timeout(text: &str, default: Duration) -> Result<Duration, String> {
+fn timeout(text: &str, default: Duration) -> Read<Duration> {
     let time = millis(text, default)?;
     Ok(if time.is_zero() { default } else { time })
 }

@@ -9,7 +9,7 @@ use roo_proto::acl::Id;
 use roo_sasl::jaas::Login;
 use roo_sasl::principal::parse_rules;
 
-use super::read::{file, flag, list, text_or_none};
+use super::read::{Expected, Read, file, flag, list, text_or_none};
 use super::table::settings;
 
 /// The authentication scheme of clients that log in with SASL.
@@ -148,20 +148,20 @@ impl fmt::Debug for AuthSettings {
     }
 }
 
-fn rules(text: &str, default: String) -> Result<String, String> {
+fn rules(text: &str, default: String) -> Read<String> {
     match parse_rules(text) {
         Ok(rules) if rules.is_empty() => Ok(default),
         Ok(_) => Ok(text.to_owned()),
-        Err(error) => Err(format!("rules such as RULE:[1:$1]s/A/B/ DEFAULT ({error})")),
+        Err(error) => Err(format!("rules such as RULE:[1:$1]s/A/B/ DEFAULT ({error})").into()),
     }
 }
 
 /// Parses the name of a JAAS section; an empty text selects the default.
-pub(super) fn section(text: &str, default: String) -> Result<String, String> {
+pub(super) fn section(text: &str, default: String) -> Read<String> {
     Ok(text_or_none(text, None)?.unwrap_or(default))
 }
 
-fn super_digest(text: &str, _: Option<String>) -> Result<Option<String>, String> {
+fn super_digest(text: &str, _: Option<String>) -> Read<Option<String>> {
     if text.is_empty() || text.contains(':') {
         return text_or_none(text, None);
     }
@@ -169,7 +169,7 @@ fn super_digest(text: &str, _: Option<String>) -> Result<Option<String>, String>
 }
 
 /// Finds an algorithm by its name in the Java cryptography architecture, ignoring case.
-fn algorithm(text: &str, _: DigestAlgorithm) -> Result<DigestAlgorithm, String> {
+fn algorithm(text: &str, _: DigestAlgorithm) -> Read<DigestAlgorithm> {
     Ok(match text.to_ascii_uppercase().as_str() {
         "MD5" => DigestAlgorithm::Md5,
         "SHA1" | "SHA-1" | "SHA" => DigestAlgorithm::Sha1,
@@ -177,6 +177,10 @@ fn algorithm(text: &str, _: DigestAlgorithm) -> Result<DigestAlgorithm, String> 
         "SHA-256" | "SHA256" => DigestAlgorithm::Sha256,
         "SHA-384" | "SHA384" => DigestAlgorithm::Sha384,
         "SHA-512" | "SHA512" => DigestAlgorithm::Sha512,
-        _ => return Err("MD5, SHA1, SHA-224, SHA-256, SHA-384 or SHA-512".into()),
+        _ => {
+            return Err(Expected::OneOf(vec![
+                "MD5", "SHA1", "SHA-224", "SHA-256", "SHA-384", "SHA-512",
+            ]));
+        }
     })
 }

@@ -7,7 +7,7 @@ use roo_backup::error::BackupError;
 use roo_backup::location::{Credentials, Location};
 use roo_backup::retention::Retention;
 
-use super::read::{file, limit, within};
+use super::read::{Read, file, limit, within};
 use super::table::settings;
 
 settings! {
@@ -34,7 +34,7 @@ settings! {
         /// How long to keep backups. The first period includes every moment, the others one
         /// snapshot for each hour, day or week (`hourly`, `daily`, `weekly`).
         "backup.retention" => retention: Retention = Retention::default(),
-            |text, _| text.parse(), "24h:hourly,30d:daily";
+            |text, _| text.parse().map_err(Into::into), "24h:hourly,30d:daily";
         /// Bytes of old logs that the server keeps because they aren't saved yet. Beyond that, or
         /// if the disk is almost full, it removes them, and the backup has a gap.
         "backup.maxUnsavedBytes" => max_unsaved_bytes: u64 = 4294967296, limit;
@@ -55,13 +55,13 @@ impl BackupSettings {
     }
 }
 
-fn location(text: &str, _: Option<Location>) -> Result<Option<Location>, String> {
+fn location(text: &str, _: Option<Location>) -> Read<Option<Location>> {
     let location = Location::parse(text).map(Some);
     location.map_err(|_| {
         "a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX".into()
     })
 }
 
-fn interval(text: &str, _: Duration) -> Result<Duration, String> {
+fn interval(text: &str, _: Duration) -> Read<Duration> {
     within(100..=3_600_000_u64)(text, 0).map(Duration::from_millis)
 }

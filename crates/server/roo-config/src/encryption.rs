@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::read::flag;
+use super::read::{Read, flag};
 use super::table::settings;
 
 settings! {
@@ -45,7 +45,7 @@ impl fmt::Debug for EncryptionSettings {
 /// comes from an unset variable, and must not turn encryption off silently.
 fn non_empty<T: for<'a> From<&'a str>>(
     what: &'static str,
-) -> impl Fn(&str, Option<T>) -> Result<Option<T>, String> {
+) -> impl Fn(&str, Option<T>) -> Read<Option<T>> {
     move |text, _| match text {
         "" => Err(what.into()),
         text => Ok(Some(text.into())),

@@ -10,7 +10,7 @@ use roo_proto::settings::{BindAttempts, DEFAULT_PRIORITY, ReadMode};
 use super::dynamic::ConfigFiles;
 use super::peer_login::PeerLoginConfig;
 use super::peer_tls::PeerTlsConfig;
-use super::read::{file, flag, limit, one_of, raised_to, text_or_none, within, yes_or_no};
+use super::read::{Read, file, flag, limit, one_of, raised_to, text_or_none, within, yes_or_no};
 use super::table::settings;
 use crate::peer_certificates::PeerCertificates;
 
@@ -159,7 +159,7 @@ settings! {
     }
 }
 
-fn peer_type(text: &str, _: Option<MemberRole>) -> Result<Option<MemberRole>, String> {
+fn peer_type(text: &str, _: Option<MemberRole>) -> Read<Option<MemberRole>> {
     let roles = [
         ("participant", MemberRole::Voter),
         ("observer", MemberRole::Observer),
@@ -168,25 +168,25 @@ fn peer_type(text: &str, _: Option<MemberRole>) -> Result<Option<MemberRole>, St
 }
 
 /// Parses a timeout in ms; -1 selects the default.
-fn handshake_timeout(text: &str, default: u64) -> Result<u64, String> {
+fn handshake_timeout(text: &str, default: u64) -> Read<u64> {
     let ms = within(-1..=i32::MAX)(text, 0)?;
     Ok(u64::try_from(ms).unwrap_or(default))
 }
 
 /// Parses a port. As in Apache's server, 0 and negative numbers mean none.
-fn port_or_none(text: &str, _: Option<u16>) -> Result<Option<u16>, String> {
+fn port_or_none(text: &str, _: Option<u16>) -> Read<Option<u16>> {
     let port = within(i64::from(i32::MIN)..=u16::MAX.into())(text, 0_i64)?;
     Ok(u16::try_from(port).ok().filter(|port| *port > 0))
 }
 
-fn bind_attempts(text: &str, _: BindAttempts) -> Result<BindAttempts, String> {
+fn bind_attempts(text: &str, _: BindAttempts) -> Read<BindAttempts> {
     Ok(match within(0..=u32::MAX)(text, 0)? {
         0 => BindAttempts::Unlimited,
         most => BindAttempts::Exactly(most),
     })
 }
 
-fn size_factor(text: &str, default: f64) -> Result<f64, String> {
+fn size_factor(text: &str, default: f64) -> Read<f64> {
     let factor: Option<f64> = text.parse().ok().filter(|factor: &f64| factor.is_finite());
     let factor = factor.ok_or("a share of the snapshot size from 0 to 1, or -1")?;
     Ok(if factor > 1.0 { default } else { factor })

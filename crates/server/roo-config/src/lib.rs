@@ -64,9 +64,10 @@ use encryption::EncryptionSettings;
 use ensemble::EnsembleConfig;
 use metrics::MetricsSettings;
 use pki::PkiSettings;
+pub use read::Expected;
 use read::{
-    ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, size, within,
-    yes_or_no,
+    Read, ceiling, directory, flag, hours, kib, limit, list, millis, one_of, raised_to, size,
+    within, yes_or_no,
 };
 use scrub::ScrubSettings;
 use table::settings;
@@ -319,19 +320,19 @@ fn ticks(count: u64, tick_time_ms: u64) -> i32 {
 }
 
 /// Parses a session timeout in ms; -1 selects the default.
-fn session_timeout(text: &str, default: i32) -> Result<i32, String> {
+fn session_timeout(text: &str, default: i32) -> Read<i32> {
     let ms = within(-1..=i32::MAX)(text, default)?;
     Ok(if ms == -1 { default } else { ms })
 }
 
 /// Parses `preAllocSize` in KiB, and returns bytes. More than 16 GiB is rejected as a likely
 /// mistake.
-fn allocation(text: &str, _: u64) -> Result<u64, String> {
+fn allocation(text: &str, _: u64) -> Read<u64> {
     let kib: i64 = within(..=16 << 20)(text, 0)?;
     Ok(u64::try_from(kib).unwrap_or(0) * 1024)
 }
 
-fn level(text: &str, _: String) -> Result<String, String> {
+fn level(text: &str, _: String) -> Read<String> {
     let levels = ["off", "error", "warn", "info", "debug", "trace"];
     let is_level = levels.iter().any(|level| text.eq_ignore_ascii_case(level));
     // Any other word would be valid as a module filter, but is probably a misspelled level.
@@ -369,6 +370,8 @@ pub struct ConfigError {
     pub value: Option<String>,
     /// What is wrong, and what to do.
     pub problem: String,
+    /// The valid values, if `problem` describes them.
+    pub valid_values: Option<Box<Expected>>,
     /// The process's exit code, the same as Apache's.
     pub exit_code: u8,
 }
@@ -386,6 +389,7 @@ impl ConfigError {
             key: String::new(),
             value: None,
             problem: problem.into(),
+            valid_values: None,
             exit_code: EXIT_INVALID_CONFIG,
         }
     }
@@ -395,13 +399,15 @@ impl ConfigError {
         origin: impl Into<String>,
         key: impl Into<String>,
         value: Option<String>,
-        expected: impl fmt::Display,
+        expected: impl Into<Expected>,
     ) -> Self {
+        let expected = expected.into();
         Self {
             origin: origin.into(),
             key: key.into(),
             value,
             problem: format!("expected {expected}"),
+            valid_values: Some(Box::new(expected)),
             exit_code: EXIT_INVALID_CONFIG,
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use roo_tls::ServerTls;
 
-use super::read::{flag, one_of, within};
+use super::read::{Read, flag, one_of, within};
 use super::table::settings;
 
 /// The kind of exporter that `metricsProvider.className` selects.
@@ -72,7 +72,7 @@ settings! {
     }
 }
 
-fn port_or_none(text: &str, _: Option<u16>) -> Result<Option<u16>, String> {
+fn port_or_none(text: &str, _: Option<u16>) -> Read<Option<u16>> {
     let port = within(-1..=i32::from(u16::MAX))(text, 0)?;
     Ok(u16::try_from(port).ok())
 }

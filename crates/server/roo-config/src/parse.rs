@@ -24,7 +24,7 @@ use super::dynamic::is_member_key;
 use super::encryption::EncryptionSettings;
 use super::keys::redacted;
 use super::pki::PkiSettings;
-use super::read::{flag, one_of, within};
+use super::read::{Expected, flag, one_of, within};
 use super::scrub::ScrubSettings;
 use super::table::{KEY_COMMAND, Setting, Status, Values};
 use super::throttling::{ConnectionThrottle, RequestThrottle};
@@ -272,7 +272,7 @@ impl Settings {
         }
     }
 
-    fn error(&self, name: &str, expected: impl std::fmt::Display) -> ConfigError {
+    fn error(&self, name: &str, expected: impl Into<Expected>) -> ConfigError {
         self.values.error(name, expected)
     }
 
@@ -280,6 +280,7 @@ impl Settings {
     fn custom_error(&self, name: &str, problem: impl Into<String>) -> ConfigError {
         ConfigError {
             problem: problem.into(),
+            valid_values: None,
             ..self.error(name, "")
         }
     }

@@ -4,7 +4,7 @@ use roo_kerberos::principal::Principal;
 use roo_sasl::{Credentials, Users};
 
 use super::auth::{KerberosLogin, section};
-use super::read::flag;
+use super::read::{Read, flag};
 use super::table::settings;
 
 settings! {
@@ -61,7 +61,7 @@ pub fn service_on(pattern: &str, host: &str) -> Option<Principal> {
     }
 }
 
-fn service_principal(text: &str, default: String) -> Result<String, String> {
+fn service_principal(text: &str, default: String) -> Read<String> {
     let pattern = section(text, default)?;
     match service_on(&pattern, "localhost") {
         Some(_) => Ok(pattern),

@@ -1,14 +1,57 @@
 //! Parses the values of settings. Each function takes the text and the default, and returns the
 //! value or, as the error, a description of the valid values.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use roo_units::{HOUR_MS, TIME_UNITS, parse_scaled};
 
-type Read<T> = Result<T, String>;
+pub(crate) type Read<T> = Result<T, Expected>;
+
+/// The valid values of a key. It's displayed as the words after "expected".
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Expected {
+    /// A whole number, with inclusive bounds in decimal.
+    Integer {
+        min: Option<String>,
+        max: Option<String>,
+    },
+    /// A number from 0 to 1.
+    Fraction,
+    /// One of these words, which may be empty.
+    OneOf(Vec<&'static str>),
+    /// A description of anything else.
+    Other(String),
+}
+
+impl Display for Expected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Integer { min, max } => match (min, max) {
+                (Some(min), Some(max)) => write!(f, "a whole number from {min} to {max}"),
+                (Some(min), None) => write!(f, "a whole number, at least {min}"),
+                (None, Some(max)) => write!(f, "a whole number, at most {max}"),
+                (None, None) => f.write_str("a whole number"),
+            },
+            Self::Fraction => f.write_str("a number from 0 to 1"),
+            Self::OneOf(words) => {
+                let shown = words
+                    .iter()
+                    .map(|it| if it.is_empty() { "nothing" } else { it });
+                f.write_str(&roo_units::list(&Vec::from_iter(shown), "or"))
+            }
+            Self::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+impl<T: Into<String>> From<T> for Expected {
+    fn from(text: T) -> Self {
+        Self::Other(text.into())
+    }
+}
 
 /// `true` or `false`.
 pub(crate) fn flag(text: &str, _: bool) -> Read<bool> {
@@ -30,10 +73,9 @@ pub(crate) fn one_of<T: Copy, const N: usize>(
 ) -> impl Fn(&str, T) -> Read<T> {
     move |text, _| {
         let found = choices.iter().find(|(word, _)| *word == text);
-        found.map(|(_, value)| *value).ok_or_else(|| {
-            let words = choices.map(|(word, _)| if word.is_empty() { "nothing" } else { word });
-            roo_units::list(&words, "or")
-        })
+        found
+            .map(|(_, value)| *value)
+            .ok_or_else(|| Expected::OneOf(choices.map(|(word, _)| word).into()))
     }
 }
 
@@ -45,25 +87,26 @@ where
     move |text, _| {
         let number = integer(text).and_then(|number| T::try_from(number).ok());
         number.filter(|n| range.contains(n)).ok_or_else(|| {
-            let bounds = match (range.start_bound(), range.end_bound()) {
-                (Bound::Included(low), Bound::Included(high)) => format!(" from {low} to {high}"),
-                (Bound::Included(low), _) => format!(", at least {low}"),
-                (_, Bound::Included(high)) => format!(", at most {high}"),
-                _ => String::new(),
+            let included = |bound: Bound<&T>| match bound {
+                Bound::Included(number) => Some(number.to_string()),
+                _ => None,
             };
-            format!("a whole number{bounds}")
+            Expected::Integer {
+                min: included(range.start_bound()),
+                max: included(range.end_bound()),
+            }
         })
     }
 }
 
 /// A number of bytes, optionally with K, M or G.
 pub(crate) fn size(text: &str, _: u64) -> Read<u64> {
-    roo_units::parse_size(text).map_err(|_| "a size such as 800M or 2G".to_owned())
+    roo_units::parse_size(text).map_err(|_| "a size such as 800M or 2G".into())
 }
 
 /// A limit; 0 and negative numbers switch it off.
 pub(crate) fn limit<T: TryFrom<i64>>(text: &str, _: T) -> Read<T> {
-    let number = integer(text).ok_or("a whole number")?;
+    let number: i64 = within(..)(text, 0)?;
     T::try_from(number.max(0)).map_err(|_| "a smaller number".into())
 }
 
@@ -94,7 +137,7 @@ pub(crate) fn raised_to<T: Ord + Copy>(
 /// A number from 0 to 1.
 pub(crate) fn fraction(text: &str, _: f64) -> Read<f64> {
     let number = text.parse().ok().filter(|n| (0.0..=1.0).contains(n));
-    number.ok_or_else(|| "a number from 0 to 1".into())
+    number.ok_or(Expected::Fraction)
 }
 
 /// A number of hours, or a number with a unit; in ms.

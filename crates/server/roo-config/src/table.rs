@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::ConfigError;
+use super::read::{Expected, Read};
 
 /// How the server treats a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,7 +187,7 @@ impl Values {
         &self,
         name: &str,
         default: T,
-        read: impl FnOnce(&str, T) -> Result<T, String>,
+        read: impl FnOnce(&str, T) -> Read<T>,
     ) -> Result<T, ConfigError> {
         match self.text(name) {
             None => Ok(default),
@@ -194,7 +195,7 @@ impl Values {
         }
     }
 
-    pub(super) fn error(&self, name: &str, expected: impl std::fmt::Display) -> ConfigError {
+    pub(super) fn error(&self, name: &str, expected: impl Into<Expected>) -> ConfigError {
         let setting = self.set.get(name);
         let file = || self.file_name.clone();
         let origin = setting.map(|setting| setting.origin.clone()).or_else(file);

@@ -1,6 +1,6 @@
 //! Settings for throttling: when requests have to wait, and when new connections are refused.
 
-use super::read::{flag, fraction, limit, within};
+use super::read::{Read, flag, fraction, limit, within};
 use super::table::settings;
 
 settings! {
@@ -61,7 +61,7 @@ settings! {
 }
 
 /// Parses a time in ms; a negative number turns random drops off.
-fn freeze_time(text: &str, _: Option<u64>) -> Result<Option<u64>, String> {
+fn freeze_time(text: &str, _: Option<u64>) -> Read<Option<u64>> {
     let ms: i64 = within(..)(text, 0)?;
     Ok(u64::try_from(ms).ok())
 }

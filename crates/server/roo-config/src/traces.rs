@@ -1,6 +1,6 @@
 //! Settings for OpenTelemetry traces.
 
-use super::read::fraction;
+use super::read::{Read, fraction};
 use super::table::settings;
 
 settings! {
@@ -25,7 +25,7 @@ impl TraceSettings {
     }
 }
 
-fn endpoint(text: &str, _: Option<String>) -> Result<Option<String>, String> {
+fn endpoint(text: &str, _: Option<String>) -> Read<Option<String>> {
     let is_url = ["http://", "https://"]
         .iter()
         .any(|scheme| text.starts_with(scheme));

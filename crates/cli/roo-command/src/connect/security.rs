@@ -361,7 +361,7 @@ impl Settings {
 
     /// Sets one of Java's properties, given without the prefix `zookeeper.`. Returns whether the
     /// key is known. The error describes the valid values.
-    fn set_java(&mut self, key: &str, value: &str) -> Result<bool, &'static str> {
+    fn set_java(&mut self, key: &str, value: &str) -> Result<bool, String> {
         // Java takes everything but `true` for false.
         let is_on = value.eq_ignore_ascii_case("true");
         match key {
@@ -388,7 +388,8 @@ impl Settings {
             _ => {
                 return key
                     .strip_prefix("ssl.")
-                    .map_or(Ok(false), |key| self.ssl.set(key, value));
+                    .map_or(Ok(false), |key| self.ssl.set(key, value))
+                    .map_err(|words| roo_units::list(words, "or"));
             }
         }
         Ok(true)

@@ -136,6 +136,7 @@ fn unmet_requirements_error(
         // The value of an unknown key can be a password.
         value: Some(first.value.clone()).filter(|value| !first.is_unknown || value == "true"),
         problem,
+        valid_values: None,
         exit_code: EXIT_INVALID_CONFIG,
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use roo_tls::{ClientAuth, PasswordSource, ServerTls, SslKeys, TlsError, TlsSettings, Warning};
 
 use super::{ConfigResult, Settings};
+use crate::read::Expected;
 use crate::table::Status;
 use crate::{ConfigError, client_tls, keys};
 
@@ -23,7 +24,7 @@ impl Settings {
             if let (Some(name), Some(value)) = (key.name.strip_prefix(prefix), self.text(key.name))
             {
                 let result = ssl.set(name, value);
-                result.map_err(|expected| self.error(key.name, expected))?;
+                result.map_err(|words| self.error(key.name, Expected::OneOf(words.into())))?;
             }
         }
         Ok(ssl)
