@@ -7,8 +7,6 @@
 import { strict as assert } from 'node:assert';
 import { chromium } from 'playwright-core';
 
-import { checkTranslations } from './translations.js';
-
 /** The files in `tests`. They run in this order, in the same browser and with the same ensemble. */
 const AREAS = ['overview', 'tree', 'clients', 'hot', 'backups', 'events', 'pages', 'outages', 'login'];
 const tests = {};
@@ -89,5 +87,4 @@ async function run() {
   await browser.close();
 }
 
-await checkTranslations();
 await run();

@@ -1,87 +1,86 @@
-// Checks that the console's Chinese texts match its English ones: node translations.js
+// Checks the console's Chinese texts: node translations.js
+//
+// Each of the console's own texts needs a translation. A message of the server doesn't, but a translation must have
+// the id of a message, and use only its fields.
 
 import { strict as assert } from 'node:assert';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const ROOT = process.env.REPOSITORY ?? fileURLToPath(new URL('../../..', import.meta.url));
-const FILES = join(ROOT, 'crates/server/roo-http/files');
-const SOURCES = [
-  'crates/cli/roo-cli/src',
-  'crates/client/roo-status/src',
-  'crates/core',
-  'crates/os',
-  'crates/security',
-  'crates/server',
-  'crates/storage',
-];
-/** Every phrase in these files is part of an event, and needs a translation. */
-const EVENT_SOURCES = [
-  'crates/server/roo-http/src/console/floods.rs',
-  'crates/server/roo-server/src/admin/client_events.rs',
-  'crates/server/roo-server/src/admin/leaderless_warning.rs',
-  'crates/server/roo-server/src/admin/server_events.rs',
-  'crates/server/roo-server/src/client/limit_warnings.rs',
-  'crates/server/roo-server/src/replication/ensemble_events.rs',
-];
+const CRATES = fileURLToPath(new URL('../../../crates', import.meta.url));
+const FILES = join(CRATES, 'server/roo-http/files');
+/** The files whose keys are ids. */
+const BY_ID = ['zh-server.js', 'zh-events.js'];
 
 const read = (name) => readFileSync(join(FILES, name), 'utf8');
-const placeholders = (text) => [...new Set(text.match(/\{[a-z]\w*\}/gi))].sort().join();
-
 const load = (name) => import(`data:text/javascript,${encodeURIComponent(read(name))}`);
 const entries = async (name) => Object.entries((await load(name)).default);
+const placeholders = (text) => [...new Set(text.match(/(?<=\{)\w+(?=\})/g))].sort();
 
-/** The Rust code that writes the server's sentences, without tests and with continued lines joined. */
-function serverSource() {
-  const files = SOURCES.flatMap((dir) =>
-    readdirSync(join(ROOT, dir), { recursive: true }).map((name) => join(dir, name)),
-  );
-  const code = files.filter((name) => name.endsWith('.rs') && !name.endsWith('tests.rs'));
-  return code
-    .map((name) => readFileSync(join(ROOT, name), 'utf8'))
-    .join('')
-    .replace(/\\\n\s*/g, '');
+/** The Rust code without tests and comments. */
+function rustCode() {
+  const names = readdirSync(CRATES, { recursive: true });
+  const files = names.filter((name) => name.endsWith('.rs') && !/tests(\.rs$|\/)/.test(name));
+  const code = files.map((name) => readFileSync(join(CRATES, name), 'utf8').split('#[cfg(test)]\nmod tests')[0]);
+  return code.join('').replace(/^\s*\/\/.*|\\\n\s*/gm, '');
 }
 
-/** The server joins its sentences at placeholders and punctuation, so each piece between them must be in its code. */
-const isWrittenBy = (source, key) => key.split(/\{\w+\}|[:;,] /).every((piece) => source.includes(piece.trim()));
+/** A macro's arguments, which begin at `start`, up to its end or a semicolon. */
+function argumentsAt(code, start) {
+  const tokens = /"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|[^]/y;
+  tokens.lastIndex = start;
+  const found = [''];
+  for (let depth = 0; ;) {
+    const [token] = tokens.exec(code);
+    if (depth === 0 && ');'.includes(token)) return found.map((text) => text.trim()).filter(Boolean);
+    depth += '([{'.includes(token) - ')]}'.includes(token);
+    if (depth === 0 && token === ',') found.push('');
+    else found[found.length - 1] += token;
+  }
+}
 
-/** Finds events without a translation, and events that the console expects but the server no longer writes. */
-async function eventProblems(source) {
-  const patterns = (await entries('zh-events.js')).map(([key]) => key).join('\n');
-  const phrases = EVENT_SOURCES.flatMap((name) => {
-    const [code] = readFileSync(join(ROOT, name), 'utf8').split('#[cfg(test)]');
-    // `count` inflects its noun, which the patterns skip.
-    const plain = code.replace(/^\s*\/\/.*|\\\n\s*|count\(\w+, ".*"\)/gm, '');
-    return [...plain.matchAll(/"([^"]*)"/g)].map(([, text]) => text).filter((text) => text.includes(' '));
+/** The calls of `message!`, and those of `warn!` and `error!` with a name. */
+function serverMessages() {
+  const code = rustCode();
+  return [...code.matchAll(/\b(?:(message)!\(|(?:warn|error)!\(\s*name:)\s*"([^"]*)",/g)].map((call) => {
+    const [start, isMessage, id] = call;
+    const all = argumentsAt(code, call.index + start.length);
+    const at = all.findIndex((text) => text.startsWith('"'));
+    const fields = (isMessage ? all.slice(at + 1) : all.slice(0, at)).map((text) => /\w+/.exec(text)[0]);
+    // The event of a log line has its `path` elsewhere.
+    return { id, text: all[at], fields: fields.filter((name) => isMessage || name !== 'path') };
   });
-  const untranslated = phrases.filter((text) => text.split(/\{.*?\}|: /).some((piece) => !patterns.includes(piece)));
-  const gone = Object.values((await load('incidents.js')).BEGINNINGS).filter((text) => !isWrittenBy(source, text));
-  return [
-    ...untranslated.map((text) => `zh-events.js: no translation: ${text}`),
-    ...gone.map((text) => `incidents.js: the server no longer writes: ${text}`),
-  ];
 }
 
-/**
- * Finds calls of `warn!` and `error!` whose message has no pattern: the server keeps these log lines as events. A call
- * such as `warn!("{text}")` has no words to check; add the file that builds its text to `EVENT_SOURCES`.
- */
-async function logProblems(source) {
-  const shape = (text) => text.replace(/(\{.*?\})+/g, '{}');
-  const known = new Set((await entries('zh-events.js')).map(([key]) => shape(key)));
-  // The message is the first argument that is a string literal.
-  const calls = source.matchAll(/\b(?:warn|error)!\((?:(?:[^;"]|"[^"]*")*?,)??\s*"((?:\\.|[^"\\])*)"/g);
-  const messages = [...calls].map(([, text]) => text.replace(/\\(["\\])/g, '$1'));
-  assert(messages.length > 100, `found only ${messages.length} calls of warn! and error!`);
-  return messages
-    .filter((text) => /[a-z]/i.test(shape(text)) && !known.has(shape(text)))
-    .map((text) => `zh-events.js: no translation: ${text}`);
+async function messageProblems() {
+  const problems = [];
+  const messages = new Map();
+  for (const message of serverMessages()) {
+    const { id } = message;
+    if (!/^[a-z_]+(\.[a-z_]+)?$/.test(id)) problems.push(`an id must be like name or name.variant: ${id}`);
+    const isSame = JSON.stringify(messages.get(id) ?? message) === JSON.stringify(message);
+    if (!isSame) problems.push(`different messages have the same id: ${id}`);
+    messages.set(id, message);
+  }
+  // An object would hide a key that appears twice.
+  const keys = BY_ID.flatMap((name) => read(name).match(/(?<=^  '?)[\w.]+(?='?:)/gm));
+  problems.push(...keys.filter((id, at) => keys.indexOf(id) !== at).map((id) => `translated twice: ${id}`));
+  for (const name of BY_ID) {
+    for (const [id, text] of await entries(name)) {
+      const fields = messages.get(id)?.fields;
+      const unknown = placeholders(text).filter((field) => !fields?.includes(field));
+      if (!fields) problems.push(`${name}: no message has the id ${id}`);
+      else if (unknown.length > 0) problems.push(`${name}: ${id} has no field ${unknown.join(', ')}`);
+    }
+  }
+  const types = new Set([...messages.keys()].map((id) => id.split('.')[0]));
+  const gone = (await load('incidents.js')).TYPES.filter((type) => !types.has(type));
+  return [...problems, ...gone.map((type) => `incidents.js: no event has the type ${type}`)];
 }
 
-export async function checkTranslations() {
-  const scripts = readdirSync(FILES).filter((name) => name.endsWith('.js') && name !== 'i18n.js');
+async function ownTextProblems() {
+  const scripts = readdirSync(FILES).filter((name) => name.endsWith('.js') && !['i18n.js', ...BY_ID].includes(name));
   const problems = [];
   const used = new Set();
   for (const name of scripts.filter((name) => !name.startsWith('zh-'))) {
@@ -90,23 +89,18 @@ export async function checkTranslations() {
       else used.add(key);
     }
   }
-  const source = serverSource();
-  const translated = new Map();
+  const translated = new Set();
   for (const name of scripts.filter((name) => name.startsWith('zh-'))) {
     for (const [key, text] of await entries(name)) {
-      if (placeholders(key) !== placeholders(text)) problems.push(`${name}: other placeholders: ${key}`);
-      if (name === 'zh-server.js' || name === 'zh-events.js') {
-        if (!isWrittenBy(source, key)) problems.push(`${name}: the server no longer writes: ${key}`);
-        continue;
-      }
+      if (`${placeholders(key)}` !== `${placeholders(text)}`) problems.push(`${name}: other placeholders: ${key}`);
       if (translated.has(key)) problems.push(`${name}: translated twice: ${key}`);
       if (!used.has(key)) problems.push(`${name}: unused: ${key}`);
-      translated.set(key, text);
+      translated.add(key);
     }
   }
   for (const key of used) if (!translated.has(key)) problems.push(`no translation: ${key}`);
-  problems.push(...(await eventProblems(source)), ...(await logProblems(source)));
-  assert(problems.length === 0, `\n${problems.join('\n')}`);
+  return problems;
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) await checkTranslations();
+const problems = [...(await ownTextProblems()), ...(await messageProblems())];
+assert(problems.length === 0, `\n${problems.join('\n')}`);

@@ -7,7 +7,7 @@ import { h, show } from './dom.js';
 import { ensemblePage } from './ensemble.js';
 import { eventsPage } from './events.js';
 import { hotPage } from './hot.js';
-import { fromServer, language, t } from './i18n.js';
+import { language, paragraph, t } from './i18n.js';
 import { locksPage, systemsPage } from './locks.js';
 import { loginForm } from './login.js';
 import { serverPage } from './member.js';
@@ -193,7 +193,7 @@ function layout() {
       lostAt !== null && lostNote(lostAt),
       pageName &&
         app.ensemble?.state === 'red' &&
-        note('error', fromServer(app.ensemble.sentence), h.a({ href: '#/' }, t('See why'))),
+        note('error', paragraph(app.ensemble.summary), h.a({ href: '#/' }, t('See why'))),
       needsLogin() || wantsLogin ? loginForm(app.me, hasExpired, start) : page?.view(),
     ),
   ];
@@ -227,7 +227,7 @@ function brand() {
     h.img({ src: 'icon.svg', alt: '', width: 24, height: 24 }),
     h.span(h.bdi(visible(app.me.ensemble ?? 'RooKeeper'))),
     state &&
-      h.span({ class: `light ${app.events.lostAt === null ? state : ''}`, title: fromServer(app.ensemble.sentence) }),
+      h.span({ class: `light ${app.events.lostAt === null ? state : ''}`, title: paragraph(app.ensemble.summary) }),
   );
 }
 

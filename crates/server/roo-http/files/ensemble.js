@@ -4,7 +4,7 @@ import { series } from './chart.js';
 import { h } from './dom.js';
 import { SEVERITIES } from './events.js';
 import { floodNotes } from './hot.js';
-import { fromServer, SENTENCE_GAP, t } from './i18n.js';
+import { fromServer, paragraph, SENTENCE_GAP, t } from './i18n.js';
 import { metrics, MILLIS } from './metrics.js';
 import { command, heading, note } from './parts.js';
 import { bytes, clock, duration, now, number, reachable, serverLink, visible } from './words.js';
@@ -39,7 +39,7 @@ export function ensemblePage(app) {
       if (!facts) return [heading(t('Ensemble')), waitingFor(app)];
       const { servers, findings } = facts;
       const isLost = app.events.lostAt !== null;
-      const lastStatus = t('Last status: {status}', { status: fromServer(facts.sentence) });
+      const lastStatus = t('Last status: {status}', { status: paragraph(facts.summary) });
       return [
         isLost ? heading(t('This server isn’t responding'), lastStatus) : heading(...headline(facts), facts.state),
         command(app.address(), findings.some(isProblem) || facts.hidden_problems > 0 ? 'doctor' : 'status'),
@@ -65,8 +65,8 @@ export function waitingFor(app) {
 const isProblem = ({ severity }) => severity !== 'note';
 
 /** The verdict with the number of problems, and the details. */
-function headline({ sentence, servers, findings, hidden_problems: hidden = 0 }) {
-  const [verdict, ...details] = sentence.split(/(?<=\.) /).map(fromServer);
+function headline({ summary, servers, findings, hidden_problems: hidden = 0 }) {
+  const [verdict, ...details] = summary.map(fromServer);
   const problems = findings.filter(isProblem).length + hidden;
   const sessions = Math.max(...servers.map((server) => server.sessions ?? 0));
   const found = t('{count} problem needs attention.|{count} problems need attention.', { count: problems });
@@ -88,23 +88,23 @@ function loginNote(app, count) {
   );
 }
 
-function sentenceOf(english) {
-  const text = visible(fromServer(english));
-  // It may begin with the name of a setting, whose case matters.
-  const isWord = /^[a-z]+ (?!differs)/.test(text);
-  return isWord ? text[0].toUpperCase() + text.slice(1) : text;
-}
+/** A text may begin with the name of a setting, whose case matters. */
+const capitalised = (text) => (/^[a-z]+ /.test(text) ? text[0].toUpperCase() + text.slice(1) : text);
+const sentenceOf = (message) => capitalised(visible(fromServer(message)));
 
-const adviceOf = (text) => text.split('\n').map((line, at) => (at ? h.div(visible(line)) : sentenceOf(line)));
+function adviceOf(message) {
+  const [first, ...lines] = fromServer(message).split('\n').map(visible);
+  return [capitalised(first), lines.map((line) => h.div(line))];
+}
 
 /** What `roo doctor` reports. Notes need no action, so they're collapsed. */
 export function findingList(findings) {
-  const item = ({ severity, problems, why, advice }) =>
+  const item = ({ severity, messages: { problems, why, advice } }) =>
     h.li(
       { class: severity },
       h.strong({ class: 'severity' }, SEVERITIES[severity]),
       h.div(
-        problems.map((text) => h.p({ class: 'problem' }, sentenceOf(text))),
+        problems.map((problem) => h.p({ class: 'problem' }, sentenceOf(problem))),
         h.dl(h.dt(t('Why it matters')), h.dd(sentenceOf(why)), h.dt(t('What to do')), h.dd(adviceOf(advice))),
       ),
     );

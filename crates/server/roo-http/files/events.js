@@ -1,7 +1,7 @@
 // The page Events: what has happened, with one entry for each incident.
 
 import { h } from './dom.js';
-import { fromEvent, t } from './i18n.js';
+import { t, translate } from './i18n.js';
 import { incidentsOf } from './incidents.js';
 import { command, empty, heading, loaded, when } from './parts.js';
 import { get, Loaded } from './server.js';
@@ -27,7 +27,7 @@ export function eventsPage(app) {
 /** Loads and shows the incidents: all of them, or those with an event that `isWanted`. */
 export function incidentList(app) {
   const log = new Loaded(app.render);
-  const withTranslation = (event) => ({ ...event, translated: fromEvent(event.text) });
+  const withTranslation = (event) => ({ ...event, translated: translate(event) });
   const load = () => log.load(async () => incidentsOf((await get('log')).events.map(withTranslation)));
   const view = (isWanted = () => true) =>
     loaded(log, load, (all) => {
@@ -43,7 +43,7 @@ const severity = (level) => level !== 'info' && [h.strong({ class: level }, SEVE
 const pathsOf = ({ paths }) => paths && visible(`: ${paths.join(', ')}`);
 
 function sentence(event) {
-  const text = visible(event.translated ?? t('a message in the log; open this entry to read it'));
+  const text = visible(event.translated ?? event.text);
   // If the event names another server, it doesn't matter which one noticed.
   const isComplete = event.server === null || event.subject !== event.server;
   const capitalised = event.kind === 'log' ? text : text.replace(/^./, (first) => first.toUpperCase());

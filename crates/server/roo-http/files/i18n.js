@@ -1,4 +1,4 @@
-// English and Chinese. The English text is the key of its translation.
+// English and Chinese. The console's own texts are the keys of their translations; the server's messages have ids.
 
 import common from './zh-common.js';
 import events from './zh-events.js';
@@ -39,66 +39,41 @@ export const list = (items) => lists.format(items.map(String));
 /** Chinese has no spaces between sentences. */
 export const SENTENCE_GAP = isChinese ? '' : ' ';
 
-/** Findings quote logs, and so clients. These limits bound the work of matching. */
-const LONGEST_SENTENCE = 1000;
-const DEEPEST_NESTING = 5;
-const SERVERS = String.raw`servers? [^\s,]+?(?:, [^\s,]+?)*(?: and [^\s,]+?)?`;
+/**
+ * A text of the server; see `roo_units::message`.
+ * @typedef {{ text: string, id?: string, fields?: Record<string, Field> }} Message
+ * @typedef {string | Message | (string | Message)[]} Field
+ */
 
-function placeholderSource(name) {
-  if (name === '_') return String.raw`\S+`;
-  if (name.startsWith('servers')) return `(?<${name}>${SERVERS})`;
-  if (name === 'client') return String.raw`(?<client>\S+(?: \(.+?\))?)`;
-  return /^(text|path)/.test(name) ? `(?<${name}>.+?)` : String.raw`(?<${name}>\S+)`;
-}
+const messages = new Map(isChinese ? Object.entries({ ...server, ...events }) : []);
 
-/** The server's sentences as regular expressions, each with its translation. */
-const patterns = Object.entries(isChinese ? { ...server, ...events } : {}).map(([english, chinese]) => {
-  const escape = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
-  const parts = english.split(PLACEHOLDER).map((part, index) => (index % 2 === 0 ? escape : placeholderSource)(part));
-  return [new RegExp(`^${parts.join('')}$`), chinese];
-});
-
-function translatePhrase(text, depth) {
-  if (depth > DEEPEST_NESTING || text.length > LONGEST_SENTENCE) return text;
-  if (new RegExp(`^${SERVERS}$`).test(text))
-    return `服务器 ${text
-      .replace(/^servers? /, '')
-      .replaceAll(', ', '、')
-      .replace(' and ', ' 和 ')}`;
-  const [pattern, chinese] = patterns.find(([pattern]) => pattern.test(text)) ?? [];
-  if (!pattern) return text;
-  const translate = (phrases) => phrases.map((phrase) => translatePhrase(phrase, depth + 1)).join('；');
-  const values = Object.entries(pattern.exec(text).groups ?? {}).map(([name, value]) => [
-    name,
-    /^(text|state|kind|servers)/.test(name) ? translate(name === 'texts' ? value.split('; ') : [value]) : value,
-  ]);
-  return fill(chinese, Object.fromEntries(values));
-}
-
-/** Translates what the server has written in English. Unknown sentences stay as they are. */
-export function fromServer(text) {
-  if (!isChinese || !text) return text;
-  const translate = (sentence) => {
-    const english = sentence.replace(/\.$/, '');
-    const chinese = translatePhrase(english, 0);
-    if (chinese === english) return sentence;
-    return english === sentence ? chinese : `${chinese}。`;
-  };
-  return text
-    .split(/(?<=\.) /)
-    .map(translate)
-    .join(' ')
-    .replaceAll('。 ', '。');
-}
-
-/** Translates an event, or returns `null` if no pattern matches. The `name=value` fields of a log line are kept. */
-export function fromEvent(text) {
+/**
+ * A message in the console's language, or `null` if it only exists in English.
+ * @param {Message} message
+ * @returns {string | null}
+ */
+export function translate({ text, id, fields = {} }) {
   if (!isChinese) return text;
-  // The first `name=value` may still be part of the message.
-  const fields = [...text.matchAll(/ [a-z_]+=/g)].slice(0, 2);
-  for (const message of [...fields.map(({ index }) => text.slice(0, index)), text]) {
-    const chinese = translatePhrase(message, 0);
-    if (chinese !== message) return chinese + text.slice(message.length);
-  }
-  return null;
+  const parts = messages.get(id)?.split(PLACEHOLDER);
+  // A server of another version may send other fields.
+  const texts = parts?.map((part, index) => (index % 2 === 0 ? part : fieldText(fields[part])));
+  return texts?.every((text) => text !== undefined) ? texts.join('') : null;
 }
+
+/**
+ * @param {Field | undefined} field
+ * @returns {string | undefined}
+ */
+function fieldText(field) {
+  if (!Array.isArray(field)) return typeof field === 'object' ? fromServer(field) : field;
+  return field.every((item) => typeof item === 'string') ? list(field) : field.map(fieldText).join('；');
+}
+
+/**
+ * A message in the console's language, or else in English.
+ * @param {Message} message
+ */
+export const fromServer = (message) => translate(message) ?? message.text;
+
+/** @param {Message[]} sentences */
+export const paragraph = (sentences) => sentences.map(fromServer).join(SENTENCE_GAP);

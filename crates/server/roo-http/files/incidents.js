@@ -4,42 +4,31 @@
 const GAP_MS = 30_000;
 const REPEATED_LOG_LINE_GAP_MS = 10 * 60_000;
 
-/** How the server's events begin. `{id}` is the server concerned, if that isn't the one that reports the event. */
-export const BEGINNINGS = {
-  started: 'started RooKeeper',
-  stopped: 'stopped',
-  paused: 'this process was paused',
-  lost: 'lost server {id}',
-  back: 'server {id} is back',
-  leaderless: 'no leader',
-  handover: 'handing over leadership',
-  elected: 'elected leader',
-  following: 'following',
-  observing: 'observing',
-  members: 'the members changed',
-  slow: 'the disk has been slow',
-  fast: 'the disk was slow',
-  flood: 'heavy load from',
-  calm: 'the heavy load from',
-};
-const TYPES = Object.entries(BEGINNINGS).map(([type, text]) => [type, RegExp(`^${text.replace('{id}', '(\\d+)')}`)]);
-const FAILURES = ['stopped', 'lost', 'leaderless', 'slow', 'flood'];
-const RECOVERIES = ['started', 'back', 'elected', 'following', 'observing', 'fast', 'calm'];
+// An event's type is its id without the variant after the dot.
+const FAILURES = ['stopped', 'server_lost', 'no_leader', 'slow_disk', 'flood'];
+const RECOVERIES = ['started', 'server_back', 'elected', 'leader_found', 'slow_disk_ended', 'flood_ended'];
 /** The events that explain an incident, best first. */
-const CAUSES = ['members', 'paused', 'stopped', 'lost', 'handover', 'leaderless', 'elected'];
-const OUTCOMES = ['started', 'back', 'elected', 'fast', 'calm'];
+const CAUSES = ['members_changed', 'paused', 'stopped', 'server_lost', 'handover', 'no_leader', 'elected'];
+const OUTCOMES = ['started', 'server_back', 'elected', 'slow_disk_ended', 'flood_ended', 'server_lost', 'stopped'];
+/** Their field `server` names the server concerned, which isn't the one that reports the event. */
+const ABOUT_ANOTHER_SERVER = ['server_lost', 'server_back'];
+const ABOUT_DISK = ['slow_disk', 'slow_disk_ended'];
+/** Warnings in the log that may be part of an incident of the ensemble. */
+const ABOUT_PEERS = ['peers', 'leaderless'];
+/** translations.js checks that the server has these. */
+export const TYPES = [FAILURES, RECOVERIES, CAUSES, OUTCOMES, ABOUT_ANOTHER_SERVER, ABOUT_DISK, ABOUT_PEERS].flat();
 
-/** Adds the event's `type`, and as `subject` the server that it concerns. */
+/** Adds the event's `type`, if it has an id, and as `subject` the server that it concerns. */
 function classify(event) {
-  const [type, pattern] = TYPES.find(([, pattern]) => event.kind !== 'log' && pattern.test(event.text)) ?? [];
-  const id = pattern?.exec(event.text)[1];
-  return { ...event, type, subject: id === undefined ? event.server : Number(id) };
+  const type = event.id?.split('.')[0];
+  return { ...event, type, subject: ABOUT_ANOTHER_SERVER.includes(type) ? Number(event.fields.server) : event.server };
 }
 
-function topicOf({ kind, type, server, session, text }) {
-  if (type === 'slow' || type === 'fast') return `disk ${server}`;
-  if (kind === 'log') return `log ${text.replace(/ [a-z_]+=.*|0x\w+|\d+/g, '')}`;
-  if (kind === 'flood') return `flood ${/from (\S+?):? /.exec(text)?.[1]}`;
+function topicOf({ kind, id, type, fields, server, session, text }) {
+  if (ABOUT_DISK.includes(type)) return `disk ${server}`;
+  // Log lines without an id count as the same if only their numbers and fields differ.
+  if (kind === 'log') return `log ${id ?? text.replace(/ [a-z_]+=.*|0x\w+|\d+/g, '')}`;
+  if (kind === 'flood') return `flood ${fields?.host ?? session}`;
   if (kind === 'session_expired') return kind;
   return session || kind === 'deletion' ? `${kind} ${session}` : 'ensemble';
 }
@@ -50,7 +39,7 @@ function groupOf(event, groups) {
   const recent = (topic, gapMs) =>
     groups.findLast((group) => group.topic === topic && event.at - group.events.at(-1).at <= gapMs);
   if (event.kind === 'log') {
-    const isAboutPeers = /server \d|quorum/.test(event.text);
+    const isAboutPeers = ABOUT_PEERS.includes(event.type);
     return recent(topic, REPEATED_LOG_LINE_GAP_MS) ?? (isAboutPeers ? recent('ensemble', GAP_MS) : undefined);
   }
   // A recovery belongs to its failure, however long ago that was.
@@ -64,7 +53,7 @@ function summarise({ topic, events }) {
   const cause = CAUSES.map((type) => events.find((event) => event.type === type)).find(Boolean);
   const main = level === 'error' ? worst : (cause ?? worst);
   const later = events.slice(events.indexOf(main) + 1);
-  const outcome = later.findLast(({ type }) => OUTCOMES.includes(type) || type === 'lost' || type === 'stopped');
+  const outcome = later.findLast(({ type }) => OUTCOMES.includes(type));
   return { key: `${topic} ${events[0].at}`, level, main, outcome, events };
 }
 

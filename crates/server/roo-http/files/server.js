@@ -29,12 +29,14 @@ async function call(name, options) {
     throw new Refusal(0, isLate ? t('The request timed out.') : t('The server is unreachable.'));
   }
   if (response.ok) return response.status === 204 ? null : response.json();
-  const { error } = await response.json().catch(() => ({}));
+  const { error, id } = await response.json().catch(() => ({}));
   // A login can also end in another tab.
   if ([401, 403].includes(response.status) && name !== 'login') session.onSignedOut();
   throw new Refusal(
     response.status,
-    fromServer(error) ?? t('The server returned HTTP status {status}.', { status: response.status }),
+    error
+      ? fromServer({ text: error, id })
+      : t('The server returned HTTP status {status}.', { status: response.status }),
   );
 }
 

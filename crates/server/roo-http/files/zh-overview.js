@@ -37,7 +37,6 @@ export default {
   'Server {id}': '服务器 {id}',
   'Server {id}: {text}': '服务器 {id}：{text}',
   'Newest first. Open an entry to see what each server reported.': '最新的在前。展开条目可查看各服务器的记录。',
-  'a message in the log; open this entry to read it': '日志中有一条消息，展开可查看原文',
   '{count} events': '{count} 个事件',
   'All servers': '所有服务器',
   'The ensemble has no such server': '集群中没有这台服务器',

@@ -4,26 +4,33 @@ import { strict as assert } from 'node:assert';
 
 import { checkAccessibility } from '../steps.js';
 
-/** Second, server, kind and text. */
+const closed = { id: 'loss.closed', text: 'the connection to server 3 was closed', fields: { leader: '3' } };
+const absent = { id: 'silence.not_connected', text: "it isn't connected" };
+const role = { id: 'role.following', text: 'following' };
+const slow = { client: '[::1]:5', session: '0x1', op: 'a', total_ms: '1200', commit_ms: '9' };
+const changes = [{ id: 'member.added', text: 'added server 4', fields: { server: '4' } }];
+const voters = { id: 'servers', text: 'servers 1 and 4', fields: { names: ['1', '4'] } };
+
+/** Second, server, kind, id, fields and text. The console doesn't depend on the words of a text. */
 const EVENTS = [
-  [0, 1, 'ensemble', 'no leader: the connection to server 3 was closed'],
-  [0, 2, 'ensemble', 'elected leader for epoch 2 in 44 ms: the connection to server 3 was closed'],
-  [0, 1, 'ensemble', 'following server 2 in epoch 2 after 40 ms without a leader'],
-  [1, 2, 'ensemble', "lost server 3: it isn't connected"],
-  [90, 1, 'session_expired', 'session 0x1 of [::1]:5 (al) expired 5.2s after its last contact, with 1 ephemeral node'],
-  [91, 2, 'session_expired', 'session 0x2 expired, with 0 ephemeral nodes'],
-  [200, 1, 'log', 'slow request op=a ms=1200'],
-  [300, 2, 'log', 'slow request op=b ms=900'],
-  [400, 1, 'log', 'a <b>rare</b> warning'],
-  [3600, 3, 'process', 'started RooKeeper 0.5.0'],
-  [3700, 2, 'ensemble', 'server 3 is back after 61m'],
-  [7200, 2, 'ensemble', 'the members changed: removed server 3, added server 4; voters: servers 1, 2 and 4'],
+  [0, 1, 'ensemble', 'no_leader', { cause: closed }, 'no leader'],
+  [0, 2, 'ensemble', 'elected', { epoch: '2', ms: '44', cause: closed }, 'elected leader'],
+  [0, 1, 'ensemble', 'leader_found', { role, leader: '2', epoch: '2', ms: '40' }, 'following server 2'],
+  [1, 2, 'ensemble', 'server_lost', { server: '3', cause: absent }, 'lost server 3'],
+  [90, 1, 'session_expired', 'session_expired', { ...slow, silence: '5.2s', nodes: '1' }, 'session 0x1 expired'],
+  [91, 2, 'session_expired', 'session_expired.unknown_client', { session: '0x2', nodes: '0' }, 'session 0x2 expired'],
+  [200, 1, 'log', 'slow_request', slow, 'slow request op=a'],
+  [300, 2, 'log', 'slow_request', slow, 'slow request op=b'],
+  [400, 1, 'log', undefined, undefined, 'a <b>rare</b> warning'],
+  [3600, 3, 'process', 'started', { version: '0.6.0' }, 'started RooKeeper 0.6.0'],
+  [3700, 2, 'ensemble', 'server_back', { server: '3', time: '61m' }, 'server 3 is back'],
+  [7200, 2, 'ensemble', 'members_changed', { changes, voters }, 'the members changed'],
 ];
 
 async function openEvents({ newPage, address }, locale) {
   const page = await newPage({ locale });
-  const events = EVENTS.map(([second, server, kind, text]) => {
-    return { at: Date.UTC(2026, 0, 1, 0, 0, second), server, kind, text, level: 'warning' };
+  const events = EVENTS.map(([second, server, kind, id, fields, text]) => {
+    return { at: Date.UTC(2026, 0, 1, 0, 0, second), server, kind, id, fields, text, level: 'warning' };
   }).reverse();
   await page.route('**/api/log*', (route) => route.fulfill({ json: { events } }));
   await page.goto(`${address}#/events`);
@@ -46,7 +53,7 @@ export default {
     const page = await openEvents(context, 'zh-CN');
     const quoted = await page.locator('.events [lang=en]').innerText();
     assert.equal(quoted, 'a <b>rare</b> warning');
-    const text = (await page.locator('.incidents').innerText()).replace(quoted, '');
+    const text = (await page.locator('.incidents').innerText()).replaceAll(quoted, '');
     assert.doesNotMatch(text.replace(/RooKeeper|Leader|epoch/g, ''), /[a-z]{3}/);
     await page.close();
   },

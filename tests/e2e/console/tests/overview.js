@@ -15,7 +15,8 @@ export default {
   },
 
   async 'the first page has the advice of roo doctor'({ page, open }) {
-    const finding = { servers: ['2'], severity: 'warning', problems: ['<b>x</b>'], why: 'it hurts', advice: 'fix it' };
+    const messages = { problems: [{ text: '<b>x</b>' }], why: { text: 'it hurts' }, advice: { text: 'fix it' } };
+    const finding = { servers: ['2'], severity: 'warning', messages };
     const stream = '**/api/stream';
     await page.route(stream, async (route) => {
       const real = await (await page.request.get(new URL('ensemble', route.request().url()).href)).json();

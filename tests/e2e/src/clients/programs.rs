@@ -222,7 +222,7 @@ pub(crate) fn console() -> Result<Command> {
     let work = root().join("target/e2e/clients/console");
     fs::create_dir_all(&work)?;
     let mut command = node(&root().join("tests/e2e/console"), &work)?;
-    command.current_dir(&work).env("REPOSITORY", root());
+    command.current_dir(&work);
     Ok(command)
 }
 
