@@ -1,6 +1,7 @@
 //! Programs that some steps of `cargo xtask ci` and parts of a release need, and that may not be installed.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
@@ -293,4 +294,22 @@ pub(crate) fn python_with(name: &str, packages: &[&str]) -> Result<String> {
         fs::write(dir.join("complete"), "")?;
     }
     Ok(python)
+}
+
+/// The directory with the programs of an npm package, given as `NAME@VERSION`. It's installed once,
+/// in `target/tools`.
+pub(crate) fn npm_programs(package: &str) -> Result<PathBuf> {
+    let dir = root().join("target/tools").join(package);
+    if !dir.join("complete").exists() {
+        let install = ["install", package, "--prefix", text(&dir)?];
+        let quiet = [
+            "--no-package-lock",
+            "--no-audit",
+            "--no-fund",
+            "--loglevel=error",
+        ];
+        run("npm", &[install, quiet].concat(), &[])?;
+        fs::write(dir.join("complete"), "")?;
+    }
+    Ok(dir.join("node_modules/.bin"))
 }

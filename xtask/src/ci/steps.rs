@@ -9,7 +9,7 @@ use crate::release::{candidate, docker_build};
 use crate::tools::{
     ACTIONLINT, BUILDAH, C_CLIENT, C_TEST_TOOLS, CHROMIUM, CLICKHOUSE, CLIPPY, CONTAINERS,
     CROSS_LIBRARIES, CURL, CXX, DEBHELPER, GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN,
-    MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool,
+    MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool, npm_programs,
 };
 use crate::{book, cross, release, search, simulator, tidy};
 
@@ -173,6 +173,7 @@ pub(super) static STEPS: &[Step] = &[
     })
     .group(Group::Background),
     step("tidy", &[], |_| tidy::run()).group(Group::Background),
+    step("javascript", &[&NODE], |_| javascript()).group(Group::Background),
     step("xtask", &[], |_| {
         crate::run("cargo", &["test", "--package=xtask"], &[])
     })
@@ -392,6 +393,17 @@ fn lints(tier: Tier) -> Result<()> {
     let left_out: &[&str] = tier.choose(&["--exclude=codegen"], &[]);
     let call = [&targets, left_out, tier.features().arguments(), &strict].concat();
     crate::run("cargo", &call, &[])
+}
+
+/// Checks the types in the web console's code, and its translations.
+fn javascript() -> Result<()> {
+    let tsc = npm_programs("typescript@5.9.3")?.join("tsc");
+    crate::run(
+        release::text(&tsc)?,
+        &["--project", "crates/server/roo-http"],
+        &[],
+    )?;
+    crate::run("node", &["tests/e2e/console/translations.js"], &[])
 }
 
 fn e2e(kind: &str, arguments: &[&str]) -> Result<()> {

@@ -3,7 +3,7 @@
 
 import { backupsPage } from './backups.js';
 import { clientsPage } from './clients.js';
-import { h, show } from './dom.js';
+import { focus, h, show } from './dom.js';
 import { ensemblePage } from './ensemble.js';
 import { eventsPage } from './events.js';
 import { hotPage } from './hot.js';
@@ -125,7 +125,7 @@ function navigate() {
 
 /** The keyboard and screen readers continue with the page. */
 function focusPage() {
-  app.afterRender(() => document.querySelector('main h1')?.focus({ preventScroll: true }));
+  app.afterRender(() => focus(document.querySelector('main h1'), { preventScroll: true }));
   render();
 }
 
@@ -178,7 +178,7 @@ function layout() {
         href: '#main',
         onclick: (event) => {
           event.preventDefault();
-          document.querySelector('main h1')?.focus();
+          focus(document.querySelector('main h1'));
         },
       },
       t('Skip to content'),
@@ -396,7 +396,8 @@ function onKey(event) {
   else if (event.target.matches('body, h1') && ['ArrowDown', 'ArrowUp'].includes(event.key)) {
     if (!page.enter?.()) return;
   } else if (event.key === '?') openHelp();
-  else if (number >= 1 && number <= PAGES.length) document.querySelectorAll('.side nav a')[number - 1].click();
+  else if (number >= 1 && number <= PAGES.length)
+    document.querySelector('.side nav').querySelectorAll('a')[number - 1].click();
   else return;
   event.preventDefault();
 }

@@ -74,7 +74,17 @@ export function timeline({ endAt, intervalMs, spanMs, elections, pointer, onPoin
 const stroke = (line) =>
   h.svg({ class: `stroke ${line.series}`, viewBox: '0 0 16 4', 'aria-hidden': 'true' }, h.path({ d: 'M0 2h16' }));
 
-/** A chart. Each line has a `name`, a `series` and `values`. `format` writes a value, and `label` a grid line's. */
+/**
+ * `format` writes a value, and `label` a grid line's.
+ * @typedef {(value: number) => string} Format
+ * @typedef {{ title: string, help?: string, format: Format, label?: Format }} Description
+ */
+
+/**
+ * A chart.
+ * @param {ReturnType<typeof timeline>} time
+ * @param {Description & { lines: { name: string, short?: string, series: string, values: number[] }[] }} chart
+ */
 export function chart(time, { title, help, format, label = format, lines: given }) {
   const lines = given.map((line) => ({ ...line, values: time.fit(line.values) }));
   const ticks = valueTicks(Math.max(0, ...lines.flatMap(({ values }) => values)));

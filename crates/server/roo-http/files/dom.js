@@ -8,6 +8,7 @@ const OWN = new Set(['key', 'ref', 'vars', 'live']);
 /**
  * Describes elements: `h.p({ class: 'muted' }, 'text', h.b('more'))`. A missing child keeps its place,
  * so that its siblings keep their focus.
+ * @type {Partial<Record<keyof HTMLElementTagNameMap | keyof SVGElementTagNameMap, (...parts: unknown[]) => object>>}
  */
 export const h = new Proxy(
   {},
@@ -116,4 +117,13 @@ export function lightUp(element) {
     duration: 1600,
     easing: 'ease-out',
   });
+}
+
+/**
+ * Moves the focus to an element, if there is one.
+ * @param {Element | null | undefined} element
+ * @param {FocusOptions} [options]
+ */
+export function focus(element, options) {
+  if (element instanceof HTMLElement || element instanceof SVGElement) element.focus(options);
 }

@@ -26,7 +26,10 @@ export const MILLIS = {
   label: (ms) => (ms === 0 ? '0' : millis(ms)),
 };
 const BYTES = { format: bytes, label: (value) => (value === 0 ? '0' : bytes(value)) };
-/** `isShared` marks what is replicated, and therefore has a single line. */
+/**
+ * `isShared` marks what is replicated, and therefore has a single line.
+ * @type {(import('./chart.js').Description & { key: string, isShared?: boolean })[]}
+ */
 const CHARTS = [
   { key: 'reads', title: t('Reads'), help: t('per second'), ...COUNT },
   { key: 'writes', title: t('Writes'), help: t('per second'), ...COUNT },
@@ -101,6 +104,7 @@ function grid(samples, servers, only, { rangeMs, pointer, onPoint }) {
   if (spanMs === 0)
     return h.p({ class: 'muted' }, t('Not enough samples for charts. A RooKeeper server takes one every ten seconds.'));
   const time = timeline({ endAt, intervalMs, spanMs, elections, pointer, onPoint });
+  /** @param {(typeof CHARTS)[number]} kind */
   const lines = ({ key, isShared }) => linesOf(key, isShared && !only, recorded, servers);
   return h.div(
     { class: 'grid' },
@@ -117,9 +121,10 @@ function linesOf(key, isShared, recorded, servers) {
     };
     return [{ name: t('Ensemble'), series: 'series-all', values: recorded[0][key].map(median) }];
   }
-  return recorded.map(({ id, [key]: values }) => {
+  return recorded.map((one) => {
+    const { id } = one;
     const index = servers.findIndex((server) => server.id === id);
     const name = serverName(id);
-    return { name, short: id === null ? name : `#${id}`, series: series(index < 0 ? 5 : index), values };
+    return { name, short: id === null ? name : `#${id}`, series: series(index < 0 ? 5 : index), values: one[key] };
   });
 }

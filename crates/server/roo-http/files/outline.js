@@ -1,6 +1,6 @@
 // The tree as an outline whose nodes expand in place. It follows WAI-ARIA's pattern for a tree view.
 
-import { h } from './dom.js';
+import { focus, h } from './dom.js';
 import { t } from './i18n.js';
 import { get, Loaded } from './server.js';
 import { bytes, childOf, number, parentOf, shorten, treeLink, visible } from './words.js';
@@ -85,7 +85,7 @@ export function outline(app) {
   /** Moves the focus into the tree. */
   function enter() {
     const row = element()?.querySelector('[tabindex="0"]');
-    row?.focus();
+    focus(row);
     return row;
   }
 

@@ -1,6 +1,6 @@
 // Pieces that several pages use.
 
-import { h, show } from './dom.js';
+import { focus, h, show } from './dom.js';
 import { t } from './i18n.js';
 import { ago, clockTime, dateTime, now, quote, shorten, treeLink, visible } from './words.js';
 
@@ -17,7 +17,10 @@ export function nodeLink(path, text = path) {
   return h.a({ class: 'path', href: treeLink(path), title: visible(path) }, h.bdi(shorten(visible(text))));
 }
 
-/** Who a client is: its user and address if they are known, or else its session. */
+/**
+ * Who a client is: its user and address if they are known, or else its session.
+ * @param {{ address?: string, user?: string, session?: string }} client
+ */
 export function who({ address, user, session }) {
   const name = user ?? address ?? (session ? t('session {session}', { session }) : t('an unknown client'));
   const title = [user, address, session && t('session {session}', { session })].filter(Boolean).join(' · ');
@@ -140,13 +143,13 @@ export function openDialog(view) {
   const refresh = () => show(element, view(refresh, close));
   element.addEventListener('close', () => {
     element.remove();
-    opener?.focus?.();
+    focus(opener);
   });
   document.body.append(element);
   refresh();
   element.setAttribute('aria-labelledby', 'dialog-title');
   element.showModal();
-  element.querySelector('[data-first]')?.focus();
+  focus(element.querySelector('[data-first]'));
 }
 
 /** Opens a dialog that only explains something. */

@@ -1,6 +1,6 @@
 // The tree: an outline or the results of a search, and beside it the node that is open.
 
-import { h } from './dom.js';
+import { focus, h } from './dom.js';
 import { t } from './i18n.js';
 import { nodePage } from './node.js';
 import { outline } from './outline.js';
@@ -66,7 +66,7 @@ export function treePage(app) {
   /** Moves the focus to the results of the search, or into the outline. */
   function enter() {
     const first = document.querySelector('.results a');
-    first?.focus();
+    focus(first);
     return first ?? tree.enter();
   }
 
