@@ -23,6 +23,11 @@ impl Tree {
         nodes.map(used).max_by_key(|(_, used)| *used)
     }
 
+    /// All nodes that have used over three quarters of their sequence numbers.
+    pub fn long_sequences(&self) -> impl Iterator<Item = NodeId> {
+        self.long_sequences.iter().copied()
+    }
+
     /// Call this when a node's `cversion` changes. It's 0 while the node doesn't exist.
     #[inline]
     pub(super) fn track_sequence(&mut self, id: NodeId, old: i32, new: i32) {

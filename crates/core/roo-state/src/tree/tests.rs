@@ -201,6 +201,7 @@ fn the_longest_sequence_is_known_from_three_quarters_on_until_its_node_is_delete
     assert_eq!(set(a, (3 << 29) - 1), None);
     assert_eq!(set(a, 3 << 29), Some((a, 3 << 29)));
     assert_eq!(set(b, i32::MIN), Some((b, 1 << 31)));
+    assert_eq!(Vec::from_iter(tree.long_sequences()), [a, b]);
     tree.remove(b);
     assert_eq!(tree.longest_sequence(), Some((a, 3 << 29)));
     tree.remove(a);

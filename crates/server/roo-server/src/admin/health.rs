@@ -20,6 +20,9 @@ use super::Admin;
 use super::local_status::millis;
 use crate::replication::forced_recovery;
 
+/// How many nodes the warning about sequence numbers names.
+const MAX_NAMED_SEQUENCES: usize = 20;
+
 /// How often the server checks for a request from `roo recover`.
 const HEALTH_INTERVAL_MS: u64 = 500;
 
@@ -107,7 +110,12 @@ impl HealthWatch {
             && let Some((node, used)) = state.tree.longest_sequence()
         {
             self.sequence_warning = Some(now);
-            let path = state.tree.path_of(node);
+            // The first node may never have sequential children, and mustn't hide one that does.
+            let others = state.tree.long_sequences().filter(|it| *it != node);
+            let nodes = std::iter::once(node)
+                .chain(others)
+                .take(MAX_NAMED_SEQUENCES);
+            let paths = nodes.map(|it| state.tree.path_of(it)).collect();
             drop(state);
             let percent = (u64::from(used) * 100) >> 31;
             let text = message!(
@@ -117,7 +125,7 @@ impl HealthWatch {
                 percent
             );
             admin.shared.events.record(Event {
-                paths: vec![path],
+                paths,
                 ..event(Kind::Log, Level::Warning, text)
             });
         }
