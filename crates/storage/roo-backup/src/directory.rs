@@ -17,7 +17,7 @@ use roo_store::log::append_file::AppendFile;
 use tokio::task::spawn_blocking;
 
 use crate::error::BackupError;
-use crate::storage::{Entry, Listing, Parts, Storage};
+use crate::storage::{Entry, Listing, Parts, Storage, UNFINISHED};
 
 /// The file that marks a directory as a backup. If it's missing, the backup's disk may not be
 /// mounted.
@@ -29,8 +29,6 @@ const MARKER_TEXT: &str = "Servers save their changes here only while this file 
 const MAX_WRITE_BYTES: usize = 256 << 10;
 /// How many objects a listing keeps in memory.
 const LIST_BATCH: usize = 1024;
-/// Separates the name of an unfinished file from a random number. No object has it in its name.
-const UNFINISHED: char = '#';
 
 /// A directory with a backup.
 #[derive(Clone, Debug)]
@@ -174,7 +172,7 @@ impl Walk {
         {
             let is_object = path.split('/').count() == 3;
             // Skip files before examining them, which is slow on a network file system.
-            if is_object && (path <= self.after || path.contains(UNFINISHED)) {
+            if is_object && path <= self.after {
                 continue;
             }
             let file = self.root.join(&path);
@@ -304,10 +302,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_finished_objects_are_listed() {
+    async fn only_files_at_the_depth_of_objects_are_listed() {
         let dir = tempfile::tempdir().unwrap();
         let objects = ["7/logs/a", "7/logs/b", "7/snapshots/a"];
-        let others = [MARKER_FILE, "7/notes", "7/logs/c#123", "7/logs/old/d"];
+        let others = [MARKER_FILE, "7/notes", "7/logs/old/d"];
         let backup = backup_with(dir.path(), &[&objects[..], &others].concat());
         symlink("nowhere", dir.path().join("7/logs/broken")).unwrap();
         assert_eq!(paths(&backup, "", "").await, objects);

@@ -10,7 +10,10 @@ use futures_util::stream::BoxStream;
 
 use crate::error::BackupError;
 
-/// An object in a listing.
+/// Separates the name of an unfinished file from a random number. No object has it in its name.
+pub(crate) const UNFINISHED: char = '#';
+
+/// An object in a listing, or an unfinished file, whose name is valid for no object.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) path: String,
@@ -21,6 +24,11 @@ impl Entry {
     /// The last part of the path.
     pub(crate) fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// If this is an unfinished file, the name that it would have got.
+    pub(crate) fn unfinished_name(&self) -> Option<&str> {
+        Some(self.name().split_once(UNFINISHED)?.0)
     }
 }
 

@@ -11,7 +11,7 @@ use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use roo_proto::ids::{WallTime, Zxid};
 use roo_store::disk::{Disk, DiskFile, OpenMode, OsDisk, read_full_at};
 use roo_store::error::IoContext;
@@ -230,8 +230,8 @@ impl Store {
         self.storage.put(&path, Box::new(parts)).await
     }
 
-    /// Deletes snapshots, and the segments that end at or before a zxid. Returns the number of
-    /// deleted objects.
+    /// Deletes snapshots, and the segments that end at or before a zxid. The unfinished files that
+    /// crashed servers have left up to there go, too. Returns the number of deleted objects.
     ///
     /// # Errors
     /// If the storage fails. Some of the objects may be left.
@@ -246,10 +246,15 @@ impl Store {
             .map(|it| object_path(cluster_id, SNAPSHOTS, &it.name()))
             .collect();
         let mut count = self.storage.delete(paths).await?;
-        let mut found = self.storage.list(&dir(cluster_id, LOGS), "");
-        let mut old = Vec::new();
+        let listings = [LOGS, SNAPSHOTS].map(|kind| self.storage.list(&dir(cluster_id, kind), ""));
+        let (mut found, mut old) = (stream::iter(listings).flatten(), Vec::new());
         while let Some(object) = found.try_next().await? {
-            if parse_segment(&object).is_some_and(|segment| segment.last <= logs_upto) {
+            let unfinished = object.unfinished_name();
+            let segment = Segment::parse(unfinished.unwrap_or(object.name()), object.len);
+            let snapshot = unfinished.and_then(|name| Snapshot::parse(name, object.len));
+            if segment.is_some_and(|it| it.last <= logs_upto)
+                || snapshot.is_some_and(|it| it.zxid < logs_upto)
+            {
                 old.push(object.path);
             }
             if old.len() == DELETE_BATCH {
@@ -366,17 +371,47 @@ impl SourceFile {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
     fn a_part_takes_no_more_memory_than_the_rest_of_its_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("snapshot");
-        std::fs::write(&path, b"one two").unwrap();
+        fs::write(&path, b"one two").unwrap();
         let file = SourceFile::open(&OsDisk, &path).unwrap();
         assert_eq!(file.read(0, 3).unwrap(), b"one");
         let rest = file.read(4, PART).unwrap();
         assert_eq!((&rest[..], rest.capacity()), (&b"two"[..], 3));
         file.read(7, PART).unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn unfinished_files_are_no_objects_and_expire_with_the_logs() {
+        let root = tempfile::tempdir().unwrap();
+        let location = Location::Directory(root.path().into());
+        let store = Store::create(&location, &Credentials::default()).unwrap();
+        let leave_files = |zxid| {
+            let snapshot = Snapshot {
+                zxid,
+                time: WallTime(0),
+                compression: Compression::Plain,
+                digest: Digest::of(b""),
+                len: 0,
+            };
+            let segment = Segment::of(b"", Zxid::ZERO, zxid, (WallTime(0), WallTime(0)));
+            [(SNAPSHOTS, snapshot.name()), (LOGS, segment.name())].map(|(kind, name)| {
+                let path = root.path().join(object_path(7, kind, &(name + "#123")));
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(&path, "").unwrap();
+                path
+            })
+        };
+        let (old, recent) = (leave_files(Zxid(5)), leave_files(Zxid(15)));
+        let histories = store.catalogue().await.unwrap().histories;
+        assert!(histories.iter().all(|it| *it == History::new(7)));
+        store.delete(7, &[], Zxid(10)).await.unwrap();
+        assert!(!old.iter().any(|it| it.exists()) && recent.iter().all(|it| it.exists()));
     }
 }
