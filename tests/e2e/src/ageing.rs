@@ -140,6 +140,8 @@ impl Life {
             WAIT.until("the backup has a new snapshot", || {
                 Ok(self.hosts.latest_backup()? != snapshot)
             })?;
+            // The files vary with the random lengths of the last few logs.
+            usage.add_files(&self.hosts);
         }
         self.check_data()?;
         usage.add_files(&self.hosts);
