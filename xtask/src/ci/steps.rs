@@ -325,9 +325,9 @@ pub(super) static STEPS: &[Step] = &[
     })
     .group(Group::Exclusive),
     nightly("hosts with systems", HOSTS, |_| e2e("hosts", &[])).group(Group::Exclusive),
-    nightly("ageing", &[], |_| e2e("ageing", &[])).group(Group::Exclusive),
+    nightly("ageing", &[], |_| ageing()).group(Group::Exclusive),
     nightly("slow networks", HOSTS, |_| slow_networks()).group(Group::Exclusive),
-    nightly("parity", &[&IPROUTE], parity).group(Group::Exclusive),
+    nightly("parity", &[&JAVA, &MAVEN, &IPROUTE], parity).group(Group::Exclusive),
     nightly("search", &[&JAVA, &MAVEN, &CXX], |tier| {
         let minutes = if tier == Tier::Release { "60" } else { "30" };
         search::run(&["--minutes", minutes], tier.features())
@@ -484,13 +484,22 @@ fn figures(options: &str) -> Result<()> {
     crate::run_benchmark(&call.split(' ').collect::<Vec<_>>())
 }
 
-/// The whole parity suite, against Apache ZooKeeper's recorded results. It compares pauses, so it needs
-/// the program that we ship. The results of a release are written to the book.
+/// The whole parity suite. It compares pauses, so it needs the program that we ship. The nightly run uses
+/// Apache ZooKeeper's recorded results; a release measures both servers, and writes them to the book.
 fn parity(tier: Tier) -> Result<()> {
     let roo = optimised_program(tier)?;
-    let mut call = vec!["outages", "--server", "roo", "--jobs", "3"];
-    call.extend((tier == Tier::Release).then_some("--update"));
+    let servers: &[&str] = match tier {
+        Tier::Release => &["--server", "both", "--update"],
+        Tier::Submission | Tier::Nightly => &["--server", "roo"],
+    };
+    let call = [&["outages", "--jobs", "3"], servers].concat();
     build::run_built("e2e", &call, &[("ROO", release::text(&roo)?)])
+}
+
+/// The test moves the clock with a preloaded library, which the static program of a release would ignore.
+fn ageing() -> Result<()> {
+    let roo = build::program("debug", "roo");
+    build::run_built("e2e", &["ageing"], &[("ROO", release::text(&roo)?)])
 }
 
 /// A submission runs few seeds without optimisation, because an optimised build takes longer than that.
