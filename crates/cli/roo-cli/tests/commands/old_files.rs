@@ -7,27 +7,31 @@ use std::path::{Path, PathBuf};
 use crate::support::process::{Server, configured, roo};
 use crate::support::{Output, args, command, copy};
 
-fn files_of(version: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("testdata")
-        .join(version)
+/// The directory of each version's files.
+fn versions() -> [PathBuf; 2] {
+    let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
+    ["0.5.0", "0.6.0"].map(|version| testdata.join(version))
 }
 
 #[test]
-fn data_directories_of_version_0_5_0_open() {
+fn data_directories_of_released_versions_open() {
     let key = format!("encryption.keyCommand=echo {:064}\n", 1);
-    for (name, settings) in [("member", ""), ("encrypted", &key)] {
-        let dir = configured(settings);
-        copy(&files_of("0.5.0").join(name), &dir.path().join("data"));
-        let server = Server::of(dir.path());
-        let mut get = command(&server.address.to_string(), dir.path(), &args("get /app"));
-        Output::of(&mut get).assert_out(&format!("{:0300}", 29));
+    for files in versions() {
+        for (name, settings) in [("member", ""), ("encrypted", &key)] {
+            let dir = configured(settings);
+            copy(&files.join(name), &dir.path().join("data"));
+            let server = Server::of(dir.path());
+            let mut get = command(&server.address.to_string(), dir.path(), &args("get /app"));
+            Output::of(&mut get).assert_out(&format!("{:0300}", 29));
+        }
     }
 }
 
 #[test]
-fn a_continuous_backup_of_version_0_5_0_can_be_read() {
-    let backup = files_of("0.5.0").join("backup");
-    Output::of(roo().args(["backup", "show"]).arg(backup).arg("/app"))
-        .assert_out(&format!("{:0300}", 29));
+fn continuous_backups_of_released_versions_can_be_read() {
+    for files in versions() {
+        let backup = files.join("backup");
+        Output::of(roo().args(["backup", "show"]).arg(backup).arg("/app"))
+            .assert_out(&format!("{:0300}", 29));
+    }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use proptest::prelude::{Strategy, any, proptest};
 use prost::Message as _;
 use roo_proto::ensemble::{ClientAddress, Ensemble, Member, MemberRole, PeerAddress, Voting};
-use roo_proto::ids::{ServerId, SessionId, Zxid};
-use roo_replica::peer_message::{PeerMessage, ToLeader, ToLearner};
-use roo_zab::message::{PeerState, Vote};
+use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
+use roo_replica::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner};
+use roo_zab::message::{PeerState, Report, Suspicion, Vote};
 use roo_zab::{Notification, Proposal};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
@@ -150,16 +150,14 @@ fn any_ensemble() -> impl Strategy<Value = Ensemble> {
 #[test]
 fn requests_in_a_row_share_a_packet_only_if_their_identities_and_kinds_of_session_are_equal() {
     let request = |(cxid, user)| {
-        PeerMessage::ToLeader(ToLeader::Request(
-            roo_replica::peer_message::ForwardedRequest {
-                session: SessionId(7),
-                is_global: cxid > 0,
-                cxid,
-                op: 5,
-                body: vec![1; 3].into(),
-                ids: [roo_proto::acl::Id::new("sasl", user)].into(),
-            },
-        ))
+        PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
+            session: SessionId(7),
+            is_global: cxid > 0,
+            cxid,
+            op: 5,
+            body: vec![1; 3].into(),
+            ids: [roo_proto::acl::Id::new("sasl", user)].into(),
+        }))
     };
     let mut sent = Vec::from_iter((0..).zip(["a", "a", "a", "b", "b"]).map(request));
     sent.insert(4, PeerMessage::ToLearner(ToLearner::SyncDone));
@@ -323,19 +321,62 @@ fn control_frames(ensemble: Ensemble) -> Vec<generated::Frame> {
     ]
 }
 
-/// The file has a frame in each line. Never change it: later versions must understand these bytes.
-#[test]
-fn frames_of_version_0_5_0_keep_their_meaning() {
-    let members = ensemble(&[(1, 1), (2, 2)]);
-    let expected = crate::tests::conformance::every_kind(members.clone());
+/// Decodes a file with a frame in each line, and returns its control frames and its messages. Never
+/// change these files: later versions must understand their bytes.
+fn recorded_frames(file: &str) -> (Vec<generated::Frame>, Vec<PeerMessage>) {
     let (mut frames, mut messages) = (Vec::new(), Vec::new());
-    for line in include_str!("../../testdata/frames-0.5.0.txt").lines() {
+    for line in file.lines() {
         let frame = generated::Frame::decode(&*hex::decode(line).unwrap()).unwrap();
         match frame.kind {
             Some(Kind::Packets(it)) => messages.extend(decode::packets(it).unwrap()),
             _ => frames.push(frame),
         }
     }
-    assert_eq!(frames, control_frames(members));
-    assert_eq!(messages, expected);
+    (frames, messages)
+}
+
+#[test]
+fn frames_of_version_0_5_0_keep_their_meaning() {
+    let members = ensemble(&[(1, 1), (2, 2)]);
+    let (frames, messages) = recorded_frames(include_str!("../../testdata/frames-0.5.0.txt"));
+    assert_eq!(frames, control_frames(members.clone()));
+    assert_eq!(messages, crate::tests::conformance::every_kind(members));
+}
+
+#[test]
+fn the_fields_that_version_0_6_0_added_keep_their_meaning() {
+    let report = Report {
+        position: roo_proto::recovery::Position::default(),
+        reaches_receiver: true,
+        is_cut_off: false,
+        is_forced: false,
+        suspicion: Some(Suspicion {
+            epoch: 3,
+            since: Time(4),
+            confirms: Some(Time(5)),
+        }),
+        failed_epoch: 2,
+    };
+    let notification = Notification {
+        report: Some(report),
+        ..looking(5)
+    };
+    let ping = PeerMessage::Zab(roo_zab::Message::Ping {
+        round: 9,
+        zxid: Zxid::new(7, 8),
+        witnessed: std::iter::empty().collect(),
+        timeout_ms: None,
+        lacks_quorum: true,
+    });
+    let request = PeerMessage::ToLeader(ToLeader::Request(ForwardedRequest {
+        session: SessionId(7),
+        is_global: true,
+        cxid: 1,
+        op: 5,
+        body: vec![1; 3].into(),
+        ids: [].into(),
+    }));
+    let (frames, messages) = recorded_frames(include_str!("../../testdata/frames-0.6.0.txt"));
+    assert_eq!(frames, [encode::notification(&notification)]);
+    assert_eq!(messages, [ping, request]);
 }
