@@ -295,8 +295,9 @@ fn start_errors_give_the_reason_and_advice() {
     fs::create_dir(path("nameless")).unwrap();
     fs::write(path("nameless/myid"), "me").unwrap();
     let replace = "run `roo recover zoo.cfg`";
-    for name in ["damaged", "cut"] {
-        for _ in 0..2 {
+    // A second start writes a snapshot, which may contain all writes and make the log unnecessary.
+    for (name, starts) in [("damaged", 1), ("cut", 2)] {
+        for _ in 0..starts {
             let (server, address) = start(&path(name), |_| {}).unwrap();
             Client::session(address);
             server.stop();
