@@ -512,6 +512,14 @@ impl Sockets {
         self.buffer_bytes -= conn.budget.accounted_bytes;
         self.scheduler.forget(slot);
         self.delays.awaiting_lease.remove(&slot);
+        let key = ConnectionKey {
+            io: self.index,
+            slot: slot_of(slot),
+            generation: conn.generation,
+        };
+        // A client that sees the end may connect again at once, and this connection mustn't count then.
+        shared.clients.connections.lock().remove(&key.conn().0);
+        self.release_address(conn.peer.ip());
         conn.shut_down(&mut self.arena);
         let large_bytes = conn.in_flight.iter().map(|pending| pending.large_bytes);
         let large_bytes = large_bytes.sum();
@@ -523,13 +531,7 @@ impl Sockets {
             shared.clock.now(),
             &mut conn.in_flight,
         );
-        let key = ConnectionKey {
-            io: self.index,
-            slot: slot_of(slot),
-            generation: conn.generation,
-        };
         record_disconnect(shared, &conn, key);
-        shared.clients.connections.lock().remove(&key.conn().0);
         {
             let state = shared.state.read_any_time();
             let mut io_shared = shared.clients.io[self.index].shared.lock();
@@ -553,7 +555,6 @@ impl Sockets {
             conn: key.conn(),
             session: conn.session.id(),
         }));
-        self.release_address(conn.peer.ip());
         self.linger(conn);
     }
 }

@@ -1,6 +1,7 @@
 //! Limits that legitimate clients can reach: each has a setting, which its line in the log names.
 
 use roo_proto::op_code;
+use roo_testkit::servers::four_letter_word;
 use roo_testkit::wire::{self, code, op};
 
 use crate::client::{await_log, call, multi, serve, session, wait_for, watch};
@@ -202,4 +203,13 @@ fn sessions_that_are_left_open_are_limited() {
         wire::Client::connect(address, &request).unwrap().session,
         request.session
     );
+}
+
+#[test]
+fn a_connection_no_longer_counts_once_its_client_has_seen_it_end() {
+    let (_server, address) = serve(|config| (config.max_client_cnxns, config.io_threads) = (1, 2));
+    for _ in 0..500 {
+        let connections = four_letter_word(address, "cons").unwrap();
+        assert_eq!(connections.trim().lines().count(), 1, "{connections}");
+    }
 }
