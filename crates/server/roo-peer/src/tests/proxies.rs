@@ -17,31 +17,35 @@ type Upstream = Arc<tokio::sync::Mutex<Option<SendRequest<Incoming>>>>;
 
 struct Proxy {
     port: u16,
-    /// Makes the proxy send GOAWAY to its callers; `true` also ends their streams.
+    /// Makes the proxy send GOAWAY to its current callers; `true` ends their connections instead.
     go_away: watch::Sender<bool>,
+    upstream: Upstream,
     runtime: Runtime,
 }
 
 impl Proxy {
-    fn to(server: &Server) -> Self {
+    fn start(listener: TcpListener, server: &Server) -> Self {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0");
-        let listener = runtime.block_on(listener).unwrap();
+        listener.set_nonblocking(true).unwrap();
         let (port, target) = (listener.local_addr().unwrap().port(), server.port());
         let (go_away, upstream) = (watch::Sender::new(false), Upstream::default());
-        let orders = go_away.clone();
+        let (orders, shared) = (go_away.clone(), Arc::clone(&upstream));
         runtime.spawn(async move {
+            let listener = tokio::net::TcpListener::from_std(listener).unwrap();
             while let Ok((stream, _)) = listener.accept().await {
-                let (upstream, mut orders) = (Arc::clone(&upstream), orders.subscribe());
+                let (upstream, mut orders) = (Arc::clone(&shared), orders.subscribe());
                 let service = service_fn(move |it| forward(Arc::clone(&upstream), target, it));
                 let builder = Builder::new(TokioExecutor::new());
                 let mut served = Box::pin(builder.serve_connection(TokioIo::new(stream), service));
                 tokio::spawn(async move {
-                    while !*orders.borrow() {
+                    loop {
                         tokio::select! {
                             _ = &mut served => return,
-                            _ = orders.changed() => served.as_mut().graceful_shutdown(),
+                            _ = orders.changed() => match *orders.borrow() {
+                                true => return,
+                                false => served.as_mut().graceful_shutdown(),
+                            },
                         }
                     }
                 });
@@ -50,8 +54,16 @@ impl Proxy {
         Self {
             port,
             go_away,
+            upstream,
             runtime,
         }
+    }
+
+    /// Ends the current connections. The server closes its own once that has no streams, so new
+    /// streams must not use it.
+    fn end_connections(&self) {
+        self.upstream.blocking_lock().take();
+        self.go_away.send_replace(true);
     }
 }
 
@@ -78,9 +90,11 @@ async fn forward(
 /// Server 1, and server 2, which reaches it through the proxy.
 fn behind_proxy(one: Parameters) -> (Server, Server, Proxy) {
     let (one, two) = (start(one), start(parameters(2)));
-    let proxy = Proxy::to(&one);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    // A server refuses callers that it doesn't know yet, so the proxy starts last.
+    two.set_peers(&[(1, listener.local_addr().unwrap().port())]);
     one.set_peers(&[(2, two.port())]);
-    two.set_peers(&[(1, proxy.port)]);
+    let proxy = Proxy::start(listener, &one);
     reachable(&two, 1);
     (one, two, proxy)
 }
@@ -119,14 +133,10 @@ fn a_link_outlasts_goaway_and_can_be_opened_again_after_the_proxy_has_ended_it()
     let accepted = open(&one, &two, 2);
     proxy.go_away.send_replace(false);
     assert_works(&one, &two, 2);
-    proxy.go_away.send_replace(true);
+    proxy.end_connections();
     closed(&two, LinkId(2));
     closed(&one, accepted);
     take!(two, PeerEvent::Unreachable { .. });
-    proxy.go_away.send_if_modified(|ends| {
-        *ends = false;
-        false
-    });
     reachable(&two, 1);
     open(&one, &two, 4);
     assert_works(&one, &two, 4);
