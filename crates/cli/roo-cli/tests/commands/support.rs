@@ -260,6 +260,9 @@ impl Drop for Background {
             && let Ok(log) = self.log.lock()
         {
             eprintln!("--- the last output of {}\n{}", self.name, log_end(&log));
+            if let Ok(Some(status)) = self.child.try_wait() {
+                eprintln!("--- it has ended, with {status}");
+            }
         }
     }
 }
