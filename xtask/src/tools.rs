@@ -112,6 +112,11 @@ pub(crate) static IPROUTE: Tool = Tool {
     check: &["tc", "-V"],
     source: Source::Debian("iproute2"),
 };
+pub(crate) static FUSE: Tool = Tool {
+    name: "libfuse 3",
+    check: &["test", "-e", "/usr/include/fuse3/fuse.h"],
+    source: Source::Debian("libfuse3-dev"),
+};
 pub(crate) static PROMETHEUS: Tool = Tool {
     name: "Prometheus",
     check: &["promtool", "--version"],

@@ -7,11 +7,13 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -39,8 +41,17 @@ func load(arguments []string) error {
 	warmUp := flags.Float64("warm-up", 1, "duration before the measurement")
 	keys := flags.Int("keys", 1000, "number of keys")
 	size := flags.Int("value-size", 1024, "bytes per value")
-	read := flags.Bool("read", false, "get instead of put")
+	rate := flags.Float64("rate", 0, "requests per second; latency counts from when each was due")
+	poisson := flags.Bool("poisson", false, "send at random times")
 	if err := flags.Parse(arguments); err != nil {
+		return err
+	}
+	// More options may follow the workload.
+	read := flags.Arg(0) == "read"
+	if !read && flags.Arg(0) != "write" {
+		return fmt.Errorf("the workload must be read or write, not %q", flags.Arg(0))
+	}
+	if err := flags.Parse(flags.Args()[1:]); err != nil {
 		return err
 	}
 	endpoints := strings.Split(*servers, ",")
@@ -63,7 +74,7 @@ func load(arguments []string) error {
 		}
 	}
 	request := func(client *clientv3.Client, name string) (err error) {
-		if *read {
+		if read {
 			_, err = client.Get(context.Background(), name)
 		} else {
 			_, err = client.Put(context.Background(), name, value)
@@ -74,20 +85,21 @@ func load(arguments []string) error {
 	end := begin.Add(time.Duration(*seconds * float64(time.Second)))
 	times := make([][]time.Duration, *connections**depth)
 	failures := make([]error, len(times))
+	next := schedule(*rate, *poisson, end)
 	var workers sync.WaitGroup
 	for i := range times {
 		workers.Go(func() {
 			for turn := i; ; turn += 7 {
-				sent := time.Now()
-				if sent.After(end) {
+				due := next()
+				if time.Now().After(end) {
 					return
 				}
 				if err := request(clients[i%len(clients)], names[turn%len(names)]); err != nil {
 					failures[i] = err
 					return
 				}
-				if sent.After(begin) {
-					times[i] = append(times[i], time.Since(sent))
+				if now := time.Now(); now.After(begin) && now.Before(end) {
+					times[i] = append(times[i], now.Sub(due))
 				}
 			}
 		})
@@ -119,9 +131,38 @@ func load(arguments []string) error {
 	}
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{
 		"per_second": count / *seconds,
-		"latency":    map[string]float64{"p50_us": microseconds(0.5), "p99_us": microseconds(0.99)},
-		"server":     map[string]float64{"requests_per_cpu_second": count / max(after-before, 0.01)},
+		"latency": map[string]float64{
+			"p50_us": microseconds(0.5), "p99_us": microseconds(0.99),
+			"p99_9_us": microseconds(0.999), "max_us": microseconds(1),
+		},
+		"server": map[string]float64{"requests_per_cpu_second": count / max(after-before, 0.01)},
 	})
+}
+
+// Returns a function that waits until the next request is due, and returns that time. Without a
+// rate, and after the end, it doesn't wait.
+func schedule(rate float64, poisson bool, end time.Time) func() time.Time {
+	if rate == 0 {
+		return time.Now
+	}
+	times := make(chan time.Time, 1024)
+	go func() {
+		defer close(times)
+		for due := time.Now(); time.Now().Before(end); {
+			gap := 1.0
+			if poisson {
+				gap = rand.ExpFloat64()
+			}
+			due = due.Add(time.Duration(gap / rate * float64(time.Second)))
+			// Go's own timers may be a millisecond late, which would count as etcd's latency.
+			for wait := time.Until(due); wait > 0; wait = time.Until(due) {
+				span := syscall.NsecToTimespec(wait.Nanoseconds())
+				_ = syscall.Nanosleep(&span, nil)
+			}
+			times <- due
+		}
+	}()
+	return func() time.Time { return <-times }
 }
 
 // The CPU time of some processes.

@@ -70,9 +70,9 @@ pub(crate) struct BenchArgs {
     /// standard benchmarks]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Duration of each measurement in seconds
-    #[arg(long, default_value_t = 2.5)]
-    seconds: f64,
+    /// Duration of each measurement in seconds [default: 2.5; 30 with --write, which allows no less]
+    #[arg(long)]
+    seconds: Option<f64>,
     /// Duration of the warm-up in seconds, for reads and for writes
     #[arg(long, default_value_t = 3.0)]
     warm_up: f64,
@@ -103,7 +103,19 @@ fn default_program() -> PathBuf {
     std::env::var_os("ROO").map_or_else(|| "target/release/roo".into(), PathBuf::from)
 }
 
+/// Shorter rounds miss snapshots and other rare work, so they hide the tail of the latency.
+const MIN_RECORDED_SECONDS: f64 = 30.0;
+
 impl BenchArgs {
+    fn seconds(&self) -> f64 {
+        let default = if self.write {
+            MIN_RECORDED_SECONDS
+        } else {
+            2.5
+        };
+        self.seconds.unwrap_or(default)
+    }
+
     fn generator(&self) -> &Path {
         self.generator.as_deref().unwrap_or(&self.roo)
     }
@@ -141,7 +153,9 @@ impl Run<'_> {
         let named = |name: &String| name == row;
         match (self.args.quick, self.args.rows.is_empty()) {
             (true, _) => QUICK.contains(&row),
-            (false, true) if [large::SINGLE, large::CATCH_UP].contains(&row) => false,
+            (false, true) if [large::SINGLE, large::CATCH_UP, volumes::MILLION].contains(&row) => {
+                false
+            }
             (false, true) => standard::has_row(row) == self.args.standard,
             (false, false) => self.args.rows.iter().any(named),
         }
@@ -214,9 +228,10 @@ const GROUPS: &[RowGroup] = &[
     group(streams::CLOUD_ROWS, BOTH, streams::cloud),
     group(
         volumes::ROWS,
-        &[Kind::Apache, Kind::Roo, Kind::Floor],
+        &[Kind::Apache, Kind::Roo, Kind::Floor, Kind::Etcd],
         volumes::measure,
     ),
+    group(&[volumes::MILLION], BOTH, volumes::million),
     group(volumes::LINK_ROWS, BOTH, volumes::with_links),
     group(&["trips"], BOTH, trips::measure),
     group(&["disk-bytes"], ROO, volumes::disk_bytes),
@@ -236,6 +251,10 @@ const GROUPS: &[RowGroup] = &[
 
 /// Runs the comparison. Missing a goal isn't a failure; only a failed measurement is.
 pub(crate) fn run(args: &BenchArgs) -> Result<()> {
+    ensure!(
+        !args.write || args.seconds() >= MIN_RECORDED_SECONDS,
+        "cannot record rounds of less than {MIN_RECORDED_SECONDS} s: leave out --seconds or --write"
+    );
     std::fs::create_dir_all(&args.out).with_context(|| format!("create {}", args.out.display()))?;
     let run = Run {
         args,
@@ -352,7 +371,8 @@ mod tests {
         }
         for row in GROUPS.iter().flat_map(|group| group.rows) {
             let has_goal = GOALS.iter().any(|goal| goal.row == *row);
-            assert_ne!(has_goal, standard::has_row(row), "{row}");
+            let is_only_shown = standard::has_row(row) || *row == volumes::CURVE;
+            assert_ne!(has_goal, is_only_shown, "{row}");
         }
     }
 }

@@ -33,6 +33,13 @@ pub(crate) struct Line {
     pub(crate) points: Vec<(f64, f64)>,
 }
 
+/// A shaded area between two lines, whose points are ordered by x.
+#[derive(Clone, Debug)]
+pub(crate) struct Band {
+    pub(crate) lower: Vec<(f64, f64)>,
+    pub(crate) upper: Vec<(f64, f64)>,
+}
+
 /// A chart of lines over common axes.
 #[derive(Clone, Debug)]
 pub(crate) struct Chart {
@@ -45,6 +52,8 @@ pub(crate) struct Chart {
     pub(crate) lines: Vec<Line>,
     /// Dashed reference lines. Each has the colour of the line with the same index in `lines`.
     pub(crate) baselines: Vec<Line>,
+    /// They have the colours of `lines`, too.
+    pub(crate) bands: Vec<Band>,
 }
 
 const WIDTH: f64 = 760.0;
@@ -92,6 +101,18 @@ impl Chart {
         );
         draw_text(out, (MARGIN_LEFT, y_offset + 20.0), "start", &self.title);
         self.draw_axes(out, y_offset, &x_axis, &y_axis);
+        let pixels = |points: &[(f64, f64)]| {
+            let pixel = |&(x, y): &(f64, f64)| {
+                let (x, y) = (x_axis.pixel_position(x)?, y_axis.pixel_position(y)?);
+                Some(format!("{x:.1},{y:.1}"))
+            };
+            Vec::from_iter(points.iter().filter_map(pixel)).join(" ")
+        };
+        for (band, colour) in self.bands.iter().zip(COLOURS) {
+            let outline = Vec::from_iter(band.lower.iter().chain(band.upper.iter().rev()).copied());
+            let points = pixels(&outline);
+            *out += &format!("<polygon fill=\"{colour}\" opacity=\"0.2\" points=\"{points}\"/>\n");
+        }
         let styles = [(&self.lines, "none"), (&self.baselines, "5 3")];
         let lines = styles.into_iter().flat_map(|(lines, dashes)| {
             let coloured = lines.iter().zip(COLOURS.iter().cycle());
@@ -101,15 +122,11 @@ impl Chart {
             })
         });
         for (index, (line, stroke)) in (0_u32..).zip(lines) {
-            let points = line.points.iter();
-            let points = points
-                .filter_map(|&(x, y)| Some((x_axis.pixel_position(x)?, y_axis.pixel_position(y)?)));
-            let points: Vec<String> = points.map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
             // Writing to a `String` can't fail.
             let _ = writeln!(
                 out,
                 "<polyline fill=\"none\" {stroke} stroke-width=\"1.6\" points=\"{}\"/>",
-                points.join(" ")
+                pixels(&line.points)
             );
             let y = y_offset + MARGIN_TOP + 10.0 + 18.0 * f64::from(index);
             let x = WIDTH - MARGIN_RIGHT + 12.0;
@@ -157,7 +174,11 @@ impl Chart {
     fn values(&self, coordinate: fn(&(f64, f64)) -> f64) -> Vec<f64> {
         let lines = self.lines.iter().chain(&self.baselines);
         let points = lines.flat_map(|line| &line.points);
-        points.map(coordinate).collect()
+        let bands = self
+            .bands
+            .iter()
+            .flat_map(|it| it.lower.iter().chain(&it.upper));
+        points.chain(bands).map(coordinate).collect()
     }
 }
 
@@ -305,6 +326,7 @@ mod tests {
                 points: points.to_vec(),
             }],
             baselines: Vec::new(),
+            bands: Vec::new(),
         }
     }
 

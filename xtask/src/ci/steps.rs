@@ -8,7 +8,7 @@ use crate::build::{self, Features};
 use crate::release::{candidate, docker_build};
 use crate::tools::{
     ACTIONLINT, BUILDAH, C_CLIENT, C_TEST_TOOLS, CHROMIUM, CLICKHOUSE, CLIPPY, CONTAINERS,
-    CROSS_LIBRARIES, CURL, CXX, DEBHELPER, GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN,
+    CROSS_LIBRARIES, CURL, CXX, DEBHELPER, FUSE, GO, HELM, IPROUTE, JAVA, KERBEROS, LINTIAN, MAVEN,
     MDBOOK, MINIO, NODE, OPENSSL, PACKAGING, PROMETHEUS, PYTHON, RUSTFMT, Tool, npm_programs,
 };
 use crate::{book, cross, release, search, simulator, tidy};
@@ -343,37 +343,15 @@ pub(super) static STEPS: &[Step] = &[
     for_release("faults 2", &[&IPROUTE], |_| faults("2")).group(Group::Parallel),
     for_release("faults 3", &[&IPROUTE], |_| faults("3")).group(Group::Parallel),
     for_release("faults 4", &[&IPROUTE], |_| faults("4")).group(Group::Parallel),
+    for_release("figures volumes", &[&JAVA, &MAVEN, &FUSE, &GO], |_| {
+        figures("--rows volumes-50x1,volumes-curve")
+    }),
+    for_release("figures steady", &[&JAVA, &MAVEN, &FUSE], |_| {
+        figures("--rounds 1 --rows volumes-million")
+    }),
     for_release("figures single", APACHE, |_| {
-        figures(
-            "--rounds 2 --rows get-50x10,set-50x10,read90-50x10,create-50x10,create-8x1,\
-             tls-get-50x10,tls-set-50x10,fanout",
-        )
+        figures("--servers apache,roo --rows get-50x10,start")
     }),
-    for_release("figures ensemble", APACHE, |_| {
-        figures(
-            "--rounds 2 --rows ensemble-get-50x10,ensemble-set-50x10,ensemble-set-8x1,\
-             ensemble-create-50x10,sync-ensemble",
-        )
-    }),
-    for_release("figures cloud", APACHE, |_| {
-        figures("--warm-up 20 --rounds 2 --rows cloud-read90-50x10,cloud-set-50x10,cloud-set-8x1")
-    }),
-    for_release("figures volumes", APACHE, |_| {
-        figures("--seconds 1.25 --rows volumes-50x1,volumes-random,disk-bytes")
-    }),
-    for_release("figures links", APACHE, |_| {
-        figures("--seconds 1.25 --rows trips,sync-links,volumes-links-50x1,volumes-links-random")
-    }),
-    for_release("figures storms", APACHE, |_| {
-        figures("--rounds 1 --rows storm,ensemble-storm,ensemble-storm-restart")
-    }),
-    for_release("figures start", APACHE, |_| {
-        figures("--rounds 5 --rows start")
-    }),
-    for_release("figures backup", APACHE, |_| {
-        figures("--rounds 1 --rows backup")
-    }),
-    for_release("figures standard", APACHE, |_| figures("--standard")),
     for_release("figures large", APACHE, |_| {
         figures("--rounds 1 --rows large")
     }),

@@ -22,7 +22,7 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
     let (first, last) = record(row, kind, CREATE, created, figures)?;
     figures.add(row, kind, CREATE_STEP, last / first);
     for (workload, figure) in [("list", LIST), ("count", COUNT)] {
-        let seconds = run.args.seconds;
+        let seconds = run.args.seconds();
         let options = format!("{workload} -c 1 -d 1 --root {ROOT} --children 0 -t {seconds}");
         let outcome = load::run(run.args, &server, &options)?;
         figures.add(row, kind, figure, outcome.per_cpu()?);

@@ -10,14 +10,14 @@ use super::figures::Figures;
 use super::servers::{Kind, Server};
 use super::{BenchArgs, Run, load};
 
-/// A row, the number of servers, and the options of `roo bench` and of etcd's generator.
-type Row = (&'static str, usize, &'static str, &'static str);
+/// A row, the number of servers, and the workload.
+type Row = (&'static str, usize, &'static str);
 
 const ROWS: [Row; 4] = [
-    ("etcd-put", 1, "write", "--read=false"),
-    ("etcd-get", 1, "read", "--read"),
-    ("ensemble-etcd-put", 3, "write", "--read=false"),
-    ("ensemble-etcd-get", 3, "read", "--read"),
+    ("etcd-put", 1, "write"),
+    ("etcd-get", 1, "read"),
+    ("ensemble-etcd-put", 3, "write"),
+    ("ensemble-etcd-get", 3, "read"),
 ];
 pub(super) const NAMES: &[&str] = &[ROWS[0].0, ROWS[1].0, ROWS[2].0, ROWS[3].0];
 
@@ -46,9 +46,8 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
             continue;
         }
         let server = Server::start(run.args, kind, count, &["readMode=quorum"])?;
-        for (row, _, ours, theirs) in rows {
-            let what = if kind == Kind::Etcd { theirs } else { ours };
-            let options = format!("{what} -c 50 -d 10 -t {}", run.args.seconds);
+        for (row, _, what) in rows {
+            let options = format!("{what} -c 50 -d 10 -t {}", run.args.seconds());
             load::run(run.args, &server, &options)?.record(row, kind, figures)?;
         }
     }

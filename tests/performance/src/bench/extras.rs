@@ -74,6 +74,6 @@ fn writes(run: &Run<'_>, kind: Kind, settings: &[&str]) -> Result<f64> {
     let server = Server::start(run.args, kind, 1, settings)?;
     streams::warm_up(run, &server)?;
     // The server uploads every five seconds.
-    let options = format!("write -c 50 -d 10 -t {}", run.args.seconds.max(12.0));
+    let options = format!("write -c 50 -d 10 -t {}", run.args.seconds().max(12.0));
     load::run(run.args, &server, &options)?.field("/per_second")
 }

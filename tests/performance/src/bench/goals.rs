@@ -52,12 +52,15 @@ pub(super) const PER_CPU: &str = "per server-CPU-second";
 pub(super) const RATE: &str = "per second";
 pub(super) const P50: &str = "p50, us";
 pub(super) const P99: &str = "p99, us";
+pub(super) const P99_9: &str = "p99.9, us";
+pub(super) const MAX: &str = "maximum, us";
 /// The latency minus the time of an fsync, which are measured alternately.
 pub(super) const ABOVE_FSYNC: &str = "p50 minus one fsync, us";
 
 /// Other results; the modules that measure them explain them.
 pub(super) const BINARY: &str = "size without debug symbols, MB";
 pub(super) const RSS_EMPTY: &str = "memory, MB";
+pub(super) const RSS_PER_SERVER: &str = "memory per server, MB";
 pub(super) const FIRST_RESPONSE: &str = "start to first answer, ms";
 pub(super) const RSS_PER_ZNODE: &str = "memory per znode, bytes";
 pub(super) const TREE_PER_ZNODE: &str = "memory per znode after a start from a snapshot, bytes";
@@ -210,9 +213,16 @@ pub(super) const GOALS: &[Goal] = &[
     goal("ensemble-get-50x10", "three servers: get, 50 x 10", PER_CPU, Apache, AtLeast(8.0)),
     goal("volumes-50x1", "three servers on volumes: set, 50 x 1", RATE, Apache, AtLeast(3.0)),
     goal("volumes-50x1", "three servers on volumes: set, 50 x 1", P99, Apache, AtMost(0.5)),
+    goal("volumes-50x1", "three servers on volumes: set, 50 x 1", P99_9, Apache, AtMost(0.5)),
     goal("volumes-50x1", "the same, compared with the floor on one volume", RATE, Floor, AtLeast(0.7)),
     goal("volumes-random", "three servers on volumes: 1,000 sets a second at random times", P99, Itself, AtMost(8000.0)),
     goal("volumes-random", "the same, compared with the floor on one volume", P99, Floor, AtMost(2.0)),
+    goal("volumes-million", "three servers on volumes, 1,000,000 znodes: sets at half of Apache's maximum rate", P50, Apache, AtMost(1.0)),
+    goal("volumes-million", "three servers on volumes, 1,000,000 znodes: sets at half of Apache's maximum rate", P99, Apache, AtMost(1.0)),
+    goal("volumes-million", "three servers on volumes, 1,000,000 znodes: sets at half of Apache's maximum rate", P99_9, Apache, AtMost(1.0)),
+    goal("volumes-million", "three servers on volumes, 1,000,000 znodes: sets at half of Apache's maximum rate", MAX, Apache, AtMost(1.0)),
+    goal("volumes-million", "three servers on volumes, 1,000,000 znodes: sets at half of Apache's maximum rate", PER_CPU, Apache, AtLeast(1.0)),
+    goal("volumes-million", "three servers on volumes, 1,000,000 znodes: sets at half of Apache's maximum rate", RSS_PER_SERVER, Apache, AtMost(1.0)),
     goal("volumes-links-50x1", "three servers on volumes, 1 ms apart: set, 50 x 1", RATE, Apache, AtLeast(2.0)),
     goal("volumes-links-random", "three servers on volumes, 1 ms apart: 1,000 sets a second at random times", P50, Apache, AtMost(0.7)),
     goal("volumes-links-random", "three servers on volumes, 1 ms apart: 1,000 sets a second at random times", P99, Apache, AtMost(0.7)),

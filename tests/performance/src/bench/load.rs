@@ -10,7 +10,7 @@ use roo_testkit::servers::hosts;
 use serde_json::Value;
 
 use super::figures::Figures;
-use super::goals::{P50, P99, PER_CPU, RATE};
+use super::goals::{MAX, P50, P99, P99_9, PER_CPU, RATE};
 use super::servers::{Kind, Server};
 use super::{BenchArgs, etcd};
 
@@ -34,17 +34,23 @@ impl Outcome {
         self.field("/server/cpu_seconds")
     }
 
-    /// Records the results that all request workloads have.
-    pub(super) fn record(
-        &self,
-        row: &'static str,
-        kind: Kind,
-        figures: &mut Figures,
-    ) -> Result<()> {
-        figures.add(row, kind, RATE, self.field("/per_second")?);
-        figures.add(row, kind, PER_CPU, self.per_cpu()?);
-        figures.add(row, kind, P50, self.field("/latency/p50_us")?);
-        figures.add(row, kind, P99, self.field("/latency/p99_us")?);
+    /// The results that all request workloads have, with their names.
+    pub(super) fn figures(&self) -> Result<[(&'static str, f64); 6]> {
+        Ok([
+            (RATE, self.field("/per_second")?),
+            (PER_CPU, self.per_cpu()?),
+            (P50, self.field("/latency/p50_us")?),
+            (P99, self.field("/latency/p99_us")?),
+            (P99_9, self.field("/latency/p99_9_us")?),
+            (MAX, self.field("/latency/max_us")?),
+        ])
+    }
+
+    /// Records [`Self::figures`].
+    pub(super) fn record(&self, row: &str, kind: Kind, figures: &mut Figures) -> Result<()> {
+        for (name, value) in self.figures()? {
+            figures.add(row, kind, name, value);
+        }
         Ok(())
     }
 

@@ -88,7 +88,7 @@ pub(super) fn watches(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
 pub(super) fn fanout(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
     let server = Server::start(run.args, kind, 1, &[])?;
     streams::warm_up(run, &server)?;
-    let options = format!("watch-fanout -c 1000 -t {}", run.args.seconds);
+    let options = format!("watch-fanout -c 1000 -t {}", run.args.seconds());
     let outcome = load::run(run.args, &server, &options).context("fanout")?;
     figures.add("fanout", kind, P50, outcome.field("/latency/p50_us")?);
     figures.add("fanout", kind, P99, outcome.field("/latency/p99_us")?);

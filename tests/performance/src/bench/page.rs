@@ -35,7 +35,7 @@ pub(super) fn circumstances(args: &BenchArgs, fsync: Spread) -> Result<Vec<Strin
             "Rounds per load: {}, of {} s each. Appending 1 KB with fsync took {} us (min - median \
              - max). Load average at the end: {:.1}.",
             args.rounds(),
-            args.seconds,
+            args.seconds(),
             [fsync.min, fsync.median, fsync.max].map(number).join(" - "),
             machine::load_average()
         ),
@@ -80,6 +80,7 @@ pub(super) fn draw_timeline(figures: &Figures) -> Result<()> {
         y: axis("us", Scale::Log),
         lines: figures.lines().to_vec(),
         baselines: Vec::new(),
+        bands: Vec::new(),
     };
     draw(TIMELINE_ROW, &[chart]).map(drop)
 }

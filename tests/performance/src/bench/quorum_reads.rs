@@ -20,6 +20,6 @@ fn reads(run: &Run<'_>, kind: Kind, mode: &str) -> Result<f64> {
     streams::warm_up(run, &server)?;
     let follower = server.cluster.await_mode("follower")?;
     let address = server.cluster.addresses()[follower].to_string();
-    let options = format!("read -c 50 -d 10 -t {}", run.args.seconds);
+    let options = format!("read -c 50 -d 10 -t {}", run.args.seconds());
     load::run_at(run.args, &server, &address, &options, &[])?.field("/per_second")
 }

@@ -75,11 +75,15 @@ impl Record {
         left_out
     }
 
+    /// The spread of a server's rounds.
+    pub(super) fn spread(&self, row: &str, kind: Kind, figure: &str) -> Option<Spread> {
+        let mut runs = self.runs.iter();
+        runs.find_map(|run| Spread::of(run.figures.of(row, kind, figure)))
+    }
+
     /// The median of a server's rounds.
     pub(super) fn median(&self, row: &str, kind: Kind, figure: &str) -> Option<f64> {
-        let mut runs = self.runs.iter();
-        let spread = runs.find_map(|run| Spread::of(run.figures.of(row, kind, figure)));
-        spread.map(|spread| spread.median)
+        self.spread(row, kind, figure).map(|spread| spread.median)
     }
 
     /// RooKeeper's median and Apache ZooKeeper's, if both were measured.

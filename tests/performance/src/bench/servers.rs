@@ -104,8 +104,8 @@ impl Server {
     ) -> Result<Self> {
         // Programs in Go don't call the C library.
         ensure!(
-            kind != Kind::Etcd || hardware == Hardware::default(),
-            "cannot slow down etcd; leave it out with --servers"
+            kind != Kind::Etcd || (hardware.sync_ms + hardware.link_ms).is_zero(),
+            "cannot slow down the syncs or links of etcd; leave it out with --servers"
         );
         let program = match kind {
             Kind::Apache => PathBuf::from("java"),

@@ -32,7 +32,7 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
         let server = Server::start_on(hardware, run.args, kind, count, &[])?;
         streams::warm_up(run, &server)?;
         let latency = |addresses: &str, options: &str| {
-            let options = format!("write {options} -t {}", run.args.seconds);
+            let options = format!("write {options} -t {}", run.args.seconds());
             load::run_at(run.args, &server, addresses, &options, &[])
                 .with_context(|| format!("{row} on {kind}"))?
                 .field("/latency/p50_us")
@@ -58,7 +58,7 @@ pub(super) fn measure(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Resul
         }
 
         // A p99 needs more samples than a median.
-        let options = format!("write {RANDOM_WRITES} -t {}", 4.0 * run.args.seconds);
+        let options = format!("write {RANDOM_WRITES} -t {}", run.args.seconds().max(10.0));
         load::run(run.args, &server, &options)?.record(row, kind, figures)?;
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! `--standard`: the benchmarks of the ZooKeeper paper (Hunt et al., USENIX ATC 2010, section 5),
 //! and YCSB's workloads A to D. They have no goals.
 //!
-//! The book lists the differences from the originals; change it with the parameters here.
+//! docs/internals/benchmarks/standard.md lists the differences from the originals; change it with the parameters here.
 
 use anyhow::{Context as _, Result};
 
@@ -105,7 +105,7 @@ struct Ensemble<'a> {
 impl Ensemble<'_> {
     /// Figure 5 and table 1.
     fn saturate(&mut self, row: &str) {
-        let (depth, seconds) = (self.scaled(100), self.run.args.seconds);
+        let (depth, seconds) = (self.scaled(100), self.run.args.seconds());
         for percent in READ_PERCENTS {
             let options = format!(
                 "read-write -c 250 -d {depth} --read-percent {percent} -t {seconds} --root /paper"
@@ -116,7 +116,7 @@ impl Ensemble<'_> {
 
     /// Table 2.
     fn create_and_delete(&mut self, row: &str) {
-        let seconds = self.run.args.seconds;
+        let seconds = self.run.args.seconds();
         for workers in WORKERS {
             let options = format!("create-delete -c {workers} --warm-up 0.5 -t {seconds}");
             self.load(row, &options, &[(&creates(workers), "/per_second")]);
@@ -139,7 +139,7 @@ impl Ensemble<'_> {
     }
 
     fn ycsb(&mut self, row: &str) {
-        let (keys, seconds) = (self.run.scaled(YCSB_RECORDS), self.run.args.seconds);
+        let (keys, seconds) = (self.run.scaled(YCSB_RECORDS), self.run.args.seconds());
         let options =
             format!("{row} -c 50 -d 10 -t {seconds} --keys {keys} --value-size 1000 --root /ycsb");
         let mut results = vec![(RATE, "/per_second"), (READ_P99, "/reads/p99_us")];

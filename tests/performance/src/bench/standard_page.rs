@@ -1,4 +1,4 @@
-//! The book's tables and charts for the ZooKeeper paper's benchmarks and for YCSB.
+//! The tables and charts for the ZooKeeper paper's benchmarks and for YCSB.
 
 use std::fs;
 
@@ -17,7 +17,7 @@ use super::table::number;
 use crate::chart::bars::{Comparison, Panel};
 use crate::chart::{self, Chart, Line, Scale};
 
-const PAGE: &str = "docs/book/src/performance/standard.md";
+const PAGE: &str = "docs/internals/benchmarks/standard.md";
 const NOT_MEASURED: &str = "No results have been recorded yet.";
 
 /// The paper's table 1: requests per second with only reads and with only writes, by `SIZES`.
@@ -75,7 +75,7 @@ fn sections(record: &Record) -> [Section; 4] {
 
 impl Section {
     fn chart_path(&self) -> String {
-        format!("docs/book/src/performance/{}.svg", self.name)
+        format!("docs/internals/benchmarks/{}.svg", self.name)
     }
 }
 
@@ -169,6 +169,7 @@ fn line_chart(
         y: page::axis(&format!("{y} (logarithmic)"), Scale::Log),
         lines: lines(Kind::Roo, "RooKeeper"),
         baselines: lines(Kind::Apache, "Apache"),
+        bands: Vec::new(),
     }])
 }
 
@@ -284,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_book_shows_the_recorded_results() {
+    fn the_page_shows_the_recorded_results() {
         let read = |name: &str| fs::read_to_string(root().join(name)).ok();
         for section in sections(&Record::read().unwrap()) {
             let expected = format!("<!-- bench: {} -->\n\n{}\n", section.name, section.text);

@@ -14,8 +14,8 @@ use super::many_sessions::{LOCAL_ADDRESSES, possible};
 use super::servers::{Kind, Server};
 use super::{Run, streams};
 
-/// A storm lasts this many times as long as other loads: 10 s by default.
-const LENGTH: f64 = 4.0;
+/// A storm lasts at least this long, so that it has enough changes.
+const MIN_SECONDS: f64 = 10.0;
 
 /// 5,000 watchers on one server.
 pub(super) fn single(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
@@ -53,7 +53,7 @@ fn measure(
     }
     let addresses = order.iter().map(|index| server.cluster[*index].address());
     let addresses = hosts(&addresses.collect::<Vec<_>>());
-    let seconds = LENGTH * run.args.seconds;
+    let seconds = run.args.seconds().max(MIN_SECONDS);
     let options = format!("-c {each} -t {seconds} --root /storm --from {LOCAL_ADDRESSES}");
     let outcomes = thread::scope(|scope| {
         let mut generators = Vec::new();

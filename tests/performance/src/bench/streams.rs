@@ -145,7 +145,7 @@ fn measure_row(
     if row == "set-1x1" {
         figures.add(row, kind, ABOVE_FSYNC, above_fsync(run, server, options)?);
     }
-    let options = format!("{options} -t {}", run.args.seconds);
+    let options = format!("{options} -t {}", run.args.seconds());
     let outcome = load::run(run.args, server, &options)?;
     outcome.record(row, kind, figures)?;
     if row == TIMELINE_ROW && kind != Kind::Floor {
@@ -160,7 +160,7 @@ fn measure_row(
 /// differences.
 fn above_fsync(run: &Run<'_>, server: &Server, options: &str) -> Result<f64> {
     const TURNS: usize = 9;
-    let options = format!("{options} -t {} --warm-up 0.1", run.args.seconds / 5.0);
+    let options = format!("{options} -t {} --warm-up 0.1", run.args.seconds() / 5.0);
     let mut differences = Vec::with_capacity(TURNS);
     for _ in 0..TURNS {
         let outcome = load::run(run.args, server, &options).context("set-1x1 beside fsync")?;

@@ -33,7 +33,7 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Requests over TLS, and new connections.
 pub(super) fn loads(run: &Run<'_>, kind: Kind, figures: &mut Figures) -> Result<()> {
     let server = SecureServer::start(run.args, kind)?;
-    let (seconds, warm_up) = (run.args.seconds, run.args.warm_up);
+    let (seconds, warm_up) = (run.args.seconds(), run.args.warm_up);
     let streams = [(GET, "read"), (SET, "write")];
     let streams = streams.into_iter().filter(|(row, _)| run.wants(row));
     for (row, workload) in streams {
