@@ -162,6 +162,7 @@ pub(crate) fn create_pair(options: &Options) -> (Shared, Hub) {
 
 impl Hub {
     /// Starts the session's clock, and returns the moment at which it shows zero.
+    #[cfg(feature = "driver")]
     pub(crate) fn start_clock(&self) -> Instant {
         *self.state.started_at.get_or_init(Instant::now)
     }
