@@ -474,9 +474,12 @@ fn parity(tier: Tier) -> Result<()> {
     build::run_built("e2e", &call, &[("ROO", release::text(&roo)?)])
 }
 
-/// The test moves the clock with a preloaded library, which the static program of a release would ignore.
+/// The test moves the clock with a preloaded library, which the static program of a release would
+/// ignore, and it takes too long without optimisation. So it gets a program of its own.
 fn ageing() -> Result<()> {
-    let roo = build::program("debug", "roo");
+    let call = [&["build", "--profile=sim"], Features::Full.arguments()].concat();
+    crate::run("cargo", &call, &[])?;
+    let roo = build::program("sim", "roo");
     build::run_built("e2e", &["ageing"], &[("ROO", release::text(&roo)?)])
 }
 
