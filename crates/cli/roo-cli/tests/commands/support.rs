@@ -7,6 +7,7 @@ pub(crate) mod process;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -181,7 +182,10 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    pub(crate) fn start(command: Command) -> Self {
+    pub(crate) fn start(mut command: Command) -> Self {
+        // Tests suspend processes. If the test's own group is orphaned, as under `setsid`, the kernel
+        // may then send SIGHUP to all of it.
+        command.process_group(0);
         Self::start_with_input(command, Stdio::piped())
     }
 
