@@ -2,7 +2,6 @@
 //! report of their [`Results`]. See docs/internals/release.md.
 
 use std::fs;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
 
@@ -40,7 +39,8 @@ const PROGRAM_SOURCES: &[&str] = &[
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let commit = output("git", &["rev-parse", "HEAD"])?;
-    let mut results = Results::load(&candidate::dir(), &commit)?;
+    let load = || Results::load(&candidate::dir(), &commit);
+    let mut results = load()?;
     if arguments == ["--report"] {
         print!("{}", results.report(&candidate::hashes()));
         return Ok(());
@@ -68,21 +68,19 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     }
     print!("{advice}");
     results.save(&candidate::hashes())?;
+    drop(results);
 
-    let results = Mutex::new(results);
-    let lock = || results.lock().unwrap_or_else(PoisonError::into_inner);
     let outcomes = Runner::new(Tier::Release)?.run(&steps, |outcome| {
         let verdict = match outcome.failure {
             Some(_) => Verdict::Failed,
             None if find(outcome.name).is_ok_and(|it| lacks(it.uses)) => Verdict::PartlySkipped,
             None => Verdict::Passed,
         };
-        if let Err(error) = save(&mut lock(), outcome, verdict) {
+        if let Err(error) = load().and_then(|it| save(it, outcome, verdict)) {
             eprintln!("cannot save the result of {}: {error:#}", outcome.name);
         }
     });
-    lock().save(&candidate::hashes())?;
-    println!("\n{}\n{advice}", lock().report(&candidate::hashes()));
+    println!("\n{}\n{advice}", load()?.report(&candidate::hashes()));
     println!(
         "The report and the logs are in {}",
         candidate::dir().display()
@@ -103,7 +101,7 @@ fn has_same_program(commit: &str) -> bool {
 }
 
 /// Saves a result. The log of a failure is copied, because the next attempt overwrites it.
-fn save(results: &mut Results, outcome: &Outcome, verdict: Verdict) -> Result<()> {
+fn save(mut results: Results, outcome: &Outcome, verdict: Verdict) -> Result<()> {
     let failures = results.record(outcome.name, verdict, outcome.took.as_secs());
     results.save(&candidate::hashes())?;
     if verdict == Verdict::Failed {
@@ -161,6 +159,7 @@ mod tests {
         results.record("chart", Verdict::Skipped, 0);
         results.record("faults 2", Verdict::Failed, 1);
         results.save("").unwrap();
+        drop(results);
 
         let arguments: Vec<String> = arguments.iter().map(|&it| it.to_owned()).collect();
         let steps = plan(&arguments, &mut Results::load(dir.path(), "new").unwrap()).unwrap();

@@ -1,7 +1,7 @@
 //! The results that `cargo xtask release check` keeps between its runs, and its report of them.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -36,16 +36,22 @@ impl Verdict {
     }
 }
 
+/// The saved results. They're locked for as long as this value lives, so that steps and checks that
+/// run at the same time don't overwrite each other's.
 pub(super) struct Results {
     dir: PathBuf,
     /// The commit that is being checked.
     commit: String,
     /// The latest result of each step, by its name.
     steps: BTreeMap<String, Value>,
+    _lock: File,
 }
 
 impl Results {
     pub(super) fn load(dir: &Path, commit: &str) -> Result<Self> {
+        fs::create_dir_all(dir)?;
+        let lock = File::create(dir.join("results.lock"))?;
+        lock.lock()?;
         let file = dir.join(FILE);
         let mut steps = BTreeMap::new();
         if file.exists() {
@@ -56,12 +62,12 @@ impl Results {
             dir: dir.to_owned(),
             commit: commit.to_owned(),
             steps,
+            _lock: lock,
         })
     }
 
     /// Writes the results and the report. An interruption leaves the previous results intact.
     pub(super) fn save(&self, hashes: &str) -> Result<()> {
-        fs::create_dir_all(&self.dir)?;
         let temporary = self.dir.join("results.tmp");
         fs::write(&temporary, serde_json::to_string_pretty(&self.steps)?)?;
         fs::rename(temporary, self.dir.join(FILE))?;
@@ -149,8 +155,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn results_that_are_saved_at_the_same_time_are_all_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        std::thread::scope(|scope| {
+            for step in STEPS {
+                scope.spawn(|| {
+                    let mut results = Results::load(dir.path(), "new").unwrap();
+                    results.record(step.name, Verdict::Passed, 1);
+                    results.save("").unwrap();
+                });
+            }
+        });
+        let results = Results::load(dir.path(), "new").unwrap();
+        assert!(STEPS.iter().all(|step| results.has_passed(step.name)));
+    }
+
+    #[test]
     fn the_report_shows_what_has_not_passed_at_this_commit() {
-        let mut results = Results::load(Path::new("/nonexistent"), "old").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let mut results = Results::load(dir.path(), "old").unwrap();
         results.record("parity", Verdict::Passed, 9);
         results.record("faults 1", Verdict::Failed, 3);
         results.commit = "new".to_owned();
