@@ -2,7 +2,7 @@
 //! continue with the data that is left after servers or files were lost.
 //!
 //! It talks to a running member through [`Coordinator`]. For a stopped server, [`examine`] does
-//! *trial starts*, whose writes stay in memory, and [`force`] or [`rejoin`] changes the files.
+//! *trial starts*, whose writes stay in memory, and [`force`] or [`rejoin()`] changes the files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
