@@ -61,7 +61,7 @@ struct Page<T> {
     /// The slots in use, and their number.
     used: Bitmap,
     len: usize,
-    /// The slots that have memory. It includes `used`, and is full unless the page is packed.
+    /// The slots that `packed` holds, or all unless the page is packed. It includes `used`.
     stored: Bitmap,
     /// The values of a packed page, one for each position in `stored`.
     packed: Vec<T>,
@@ -70,7 +70,8 @@ struct Page<T> {
 /// The arena. A free slot reads as `T::default()`.
 #[derive(Debug, Default)]
 pub(crate) struct Slab<T> {
-    /// For each page, all its slots, or none if it's packed. Most reads touch nothing else.
+    /// For each page, all its slots, or none if it's packed. Only the open page may lack its last
+    /// ones. Most reads touch nothing else.
     values: Vec<Vec<T>>,
     pages: Vec<Page<T>>,
     /// The page for new values. It has a free slot, and is never packed.
@@ -145,11 +146,15 @@ impl<T: Default> Slab<T> {
         page.len += 1;
         self.len += 1;
         self.open = (page.len < PAGE).then_some(number);
-        self.values[number][at] = value;
+        match self.values[number].get_mut(at) {
+            Some(slot) => *slot = value,
+            None => self.values[number].push(value),
+        }
         join(number, at)
     }
 
-    /// Gives memory to all slots of the lowest page that has a free one, and returns that page.
+    /// Gives memory to the slots of the lowest page that has a free one, and returns that page. In an
+    /// empty arena, the page grows with its values instead, because many arenas only ever have a few.
     fn open_page(&mut self) -> usize {
         let number = self.non_full.pop_first().unwrap_or_else(|| {
             self.values.push(Vec::new());
@@ -158,7 +163,7 @@ impl<T: Default> Slab<T> {
         });
         let (page, values) = (&mut self.pages[number], &mut self.values[number]);
         if values.is_empty() {
-            values.resize_with(PAGE, T::default);
+            values.resize_with(if self.len == 0 { 0 } else { PAGE }, T::default);
             let positions = mem::replace(&mut page.stored, Bitmap::FULL).positions();
             for (at, value) in positions.zip(mem::take(&mut page.packed)) {
                 values[at] = value;

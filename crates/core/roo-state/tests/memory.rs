@@ -1,8 +1,9 @@
-//! A tree's memory follows its data, whatever its history. This test has its own process, because it
-//! counts all allocations.
+//! A tree's memory follows its data, whatever its history. These tests have their own process, because they
+//! count all allocations.
 #![allow(clippy::unwrap_used)]
 
 use std::alloc::System;
+use std::sync::{Mutex, PoisonError};
 
 use roo_proto::acl::Acl;
 use roo_proto::ids::Zxid;
@@ -15,6 +16,9 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// Keeps the tests from counting each other's allocations.
+static ONE_TEST: Mutex<()> = Mutex::new(());
 
 /// What a tree may take beyond 1.3 times the memory of its freshly loaded copy.
 const CONSTANT_BYTES: usize = 300_000;
@@ -98,6 +102,7 @@ fn backlog(
 
 #[test]
 fn an_old_tree_takes_little_more_memory_than_its_freshly_loaded_copy() {
+    let _alone = ONE_TEST.lock().unwrap_or_else(PoisonError::into_inner);
     assert_follows_data("growing values", |state| {
         (0..10_000).for_each(|it| create(state, format!("/{it}"), 0, Acl::open(), false));
         for round in 1..=20 {
@@ -124,4 +129,22 @@ fn an_old_tree_takes_little_more_memory_than_its_freshly_loaded_copy() {
     assert_follows_data("parents with their own ACLs", |it| {
         backlog(it, 0..30_000, |number| number % 500 == 0, varied);
     });
+}
+
+/// Each large write ends a segment of the buffer, so these show what a segment costs by itself.
+#[test]
+fn the_change_buffer_takes_little_memory_for_each_large_write() {
+    const WRITES: usize = 1_000;
+    let _alone = ONE_TEST.lock().unwrap_or_else(PoisonError::into_inner);
+    let rules = Rules {
+        change_buffer_bytes: 1 << 20,
+        ..Rules::default()
+    };
+    let limit = rules.change_buffer_bytes + WRITES * 2_000;
+    let mut state = State::new(rules, 1);
+    state.start_change_buffer(Zxid::ZERO, 1);
+    create(&mut state, "/a".into(), 0, Acl::open(), false);
+    (0..WRITES).for_each(|_| set(&mut state, "/a".into(), 70_000));
+    let bytes = memory_of(state);
+    assert!(bytes <= limit, "{bytes} bytes");
 }
