@@ -22,7 +22,7 @@ pub mod environment;
 pub(crate) mod four_letter_words;
 pub(crate) mod handover;
 pub mod health;
-mod heap_trimmer;
+pub(crate) mod heap_trimmer;
 pub(crate) mod housekeeping;
 pub mod json;
 mod keeper;

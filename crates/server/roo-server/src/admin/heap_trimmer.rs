@@ -2,6 +2,8 @@
 //! often while it uses more than half of its memory limit. Deleted nodes and sent replies leave
 //! holes in the heap that larger blocks can't use, and that no budget counts.
 
+use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 /// How often the memory is checked while over half of the limit is used. A burst of large requests
@@ -15,6 +17,23 @@ const MIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// The shortest time between trims while memory is plentiful.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
+
+/// Trims the heap while `load` runs, which is before the housekeeper starts. Replaying a log leaves the
+/// same holes as the writes did, and a server that has fitted into its container must fit again.
+pub(crate) fn while_loading<T>(limit_bytes: u64, load: impl FnOnce() -> T) -> io::Result<T> {
+    // Limit: nothing is ever sent.
+    let (handle, stop) = mpsc::channel::<()>();
+    let thread = roo_base::thread::spawn("heap-trimmer", move || {
+        let mut trimmer = HeapTrimmer::new(limit_bytes);
+        while stop.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            trimmer.poll();
+        }
+    })?;
+    let loaded = load();
+    drop(handle);
+    let _ = thread.join();
+    Ok(loaded)
+}
 
 pub(super) struct HeapTrimmer {
     limit_bytes: u64,

@@ -24,6 +24,7 @@ use roo_store::purge;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
+use crate::admin::heap_trimmer;
 use crate::security::peer_secret;
 use crate::storage::loading::{LoadedState, TreeLoader};
 use crate::storage::{load_settings, persistence_config};
@@ -119,7 +120,7 @@ impl StoredData {
         // Safety of order: this reads `roo.meta`, which loading the history may rewrite.
         let mut trust = peer_secret::load(disk, config)?;
         let mut loader = TreeLoader::new(disk.as_ref(), dir, load_settings(config));
-        let node = startup.load(&mut loader)?;
+        let node = heap_trimmer::while_loading(config.memory.limit, || startup.load(&mut loader))??;
         let mut loaded = loader.into_state();
         node.set_config_node(&mut loaded.state);
         let passwords =

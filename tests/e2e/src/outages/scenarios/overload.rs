@@ -70,6 +70,13 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ..SMALL
     },
     Scenario {
+        name: "heap-holes",
+        description: "three times, ever larger nodes fill the tree between small ones, and are deleted",
+        script: heap_holes,
+        is_in_apache: false,
+        ..SMALL
+    },
+    Scenario {
         name: "burst",
         description: "60 clients write 1 MB each while syncs take 0.3 s",
         script: burst,
@@ -255,6 +262,22 @@ fn full_tree(trial: &mut Trial) -> Result<()> {
     );
     let servers = (0..12).map(|it| it % 3 + 1);
     set_concurrently(trial, servers, &vec![wire::set("/f/0", &data); 30])
+}
+
+/// The small nodes keep the free blocks apart, so that none is large enough for the next round.
+fn heap_holes(trial: &mut Trial) -> Result<()> {
+    let mut session = begin(trial, "/h")?;
+    for bytes in [40_000, 200_000, 900_000] {
+        let path = |number: usize| format!("/h/{bytes}-{number}");
+        let count = 120_000_000 / bytes;
+        for number in 0..count {
+            session.create(&path(number), &vec![0; bytes])?;
+            session.create(&format!("{}-small", path(number)), &[0; 5_000])?;
+        }
+        let deletes = Vec::from_iter((0..count).map(|it| wire::delete(&path(it))));
+        pipeline(&mut session, op::DELETE, &deletes)?;
+    }
+    check_memory(trial)
 }
 
 fn burst(trial: &mut Trial) -> Result<()> {
