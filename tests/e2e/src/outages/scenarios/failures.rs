@@ -213,7 +213,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "the same, and that server needs a snapshot",
         script: catch_up_with_slow_syncs,
         settings: &["snapshotSizeFactor=-1"],
-        goals: &[NoExpiry],
+        // The starting server syncs the files that it has loaded, and its directory after the snapshot.
+        may_be_slower: true,
+        goals: &[NoExpiry, PauseMs(11_000)],
         session_ms: 30_000,
         ..Scenario::DEFAULT
     },
@@ -223,6 +225,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         script: first_start_with_slow_syncs,
         // The first session also waits for two syncs of the key of its password, which Apache lacks.
         may_be_slower: true,
+        goals: &[PauseMs(14_000)],
         ..Scenario::DEFAULT
     },
     Scenario {

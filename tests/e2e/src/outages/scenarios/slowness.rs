@@ -7,7 +7,7 @@ use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use roo_testkit::wire::{self, op};
 
-use super::Goal::{NoExpiry, SurvivorsUnaffected};
+use super::Goal::{NoExpiry, PauseMs, SurvivorsUnaffected};
 use super::Scenario;
 use super::clients::write_values;
 use crate::outages::load::Role;
@@ -243,6 +243,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             cluster.slow_syncs(ALL, 1000..=1000)?;
             cluster.start_all().map(drop)
         },
+        // Each server syncs the files that it has loaded before it votes, and its directory for a new log.
+        may_be_slower: true,
+        goals: &[PauseMs(11_000)],
         session_ms: 30_000,
         ..Scenario::DEFAULT
     },
