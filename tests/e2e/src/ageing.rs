@@ -99,8 +99,8 @@ fn age(arguments: &AgeingArgs, dir: &Path, offset_file: &Path) -> Result<()> {
         println!("year {year} after {seconds} s, {counts}: {usage}");
         anniversaries.push(usage);
     }
-    match &anniversaries[..] {
-        [_, second, .., last] => last.check_against(second),
+    match (anniversaries.first_chunk(), anniversaries.last_chunk()) {
+        (Some(young), Some(old)) => Usage::median(old).check_against(&Usage::median(young)),
         _ => Ok(()),
     }
 }

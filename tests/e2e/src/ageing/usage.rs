@@ -90,6 +90,16 @@ impl Usage {
         self.add("kB of backup", files(&hosts.dir.join("backup"))[1] / 1024);
     }
 
+    /// The median of each figure. A single year's memory differs from the next by up to a quarter.
+    pub(super) fn median(years: &[Self; 3]) -> Self {
+        let median = |name| {
+            let mut values = years.each_ref().map(|year| year.0[name]);
+            values.sort_unstable();
+            (name, values[1])
+        };
+        Self(years[0].0.keys().copied().map(median).collect())
+    }
+
     /// Fails if a figure has grown by more than a fifth.
     pub(super) fn check_against(&self, young: &Self) -> Result<()> {
         for ((name, old), young) in self.0.iter().zip(young.0.values()) {
