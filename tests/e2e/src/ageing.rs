@@ -100,8 +100,13 @@ fn age(arguments: &AgeingArgs, dir: &Path, offset_file: &Path) -> Result<()> {
         anniversaries.push(usage);
     }
     match (anniversaries.first_chunk(), anniversaries.last_chunk()) {
-        (Some(young), Some(old)) => Usage::median(old).check_against(&Usage::median(young)),
-        _ => Ok(()),
+        (Some(young), Some(old)) if anniversaries.len() >= young.len() + old.len() => {
+            Usage::median(old).check_against(&Usage::median(young))
+        }
+        _ => {
+            println!("growth wasn't checked, because that takes at least six years");
+            Ok(())
+        }
     }
 }
 
