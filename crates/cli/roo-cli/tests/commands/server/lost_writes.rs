@@ -122,7 +122,8 @@ fn histories_with_the_same_zxids_are_neither_mixed_nor_deleted() {
     // In the other tests, the servers keep the files beside `version-2`.
     for (writes, restarts) in [(30, 0), (2, 2)] {
         let dir = tempfile::tempdir().unwrap();
-        let cluster = diverge(dir.path(), &[], "", writes, restarts);
+        // A server with a later epoch than the leader's must wait for `syncLimit` until it can join.
+        let cluster = diverge(dir.path(), &["syncLimit=3"], "", writes, restarts);
         await_loss(&cluster);
         release(&cluster[0], dir.path(), "/old9");
     }

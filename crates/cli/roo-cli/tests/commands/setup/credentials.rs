@@ -353,13 +353,13 @@ fn a_full_tree_blocks_no_change_of_credentials() {
     let a = Host::new();
     let server = a.start("init -DmemoryLimitBytes=20M");
     server.await_out("  roo join");
-    for length in [120_000, 4000, 100] {
+    // Smaller and smaller nodes fill the room that the larger ones leave.
+    let script = a.home.path().join("script");
+    for (length, count) in [(120_000, 100), (4000, 60), (100, 60)] {
         let create = format!("create -s /n {}", "x".repeat(length));
-        let mut creates = (0..1000).map(|_| a.run(&create));
-        creates
-            .find(|it| it.code != Some(0))
-            .unwrap()
-            .assert_err("memory");
+        fs::write(&script, format!("{create}\n").repeat(count)).unwrap();
+        Output::of(a.command("shell").stdin(fs::File::open(&script).unwrap()));
+        a.run(&create).assert_err("memory");
     }
     for line in [
         "cert client app",
