@@ -118,9 +118,16 @@ pub fn await_value<T: Debug>(
     mut get: impl FnMut() -> T,
     fits: impl Fn(&T) -> bool,
 ) -> T {
-    let waited = Wait::DEFAULT.every_ms(10).poll(what, || match get() {
-        value if fits(&value) => Ok(Ok(value)),
-        value => Ok(Err(format!("the last value was {value:?}"))),
+    let waited = Wait::DEFAULT.every_ms(10).poll(what, || {
+        let began = Instant::now();
+        let value = get();
+        if fits(&value) {
+            return Ok(Ok(value));
+        }
+        // Some polls start a process or fetch all metrics. Without a longer pause, they would take
+        // the CPU from the servers.
+        pause((began.elapsed() * 2).min(Duration::from_millis(200)));
+        Ok(Err(format!("the last value was {value:?}")))
     });
     match waited {
         Ok(value) => value,
