@@ -187,7 +187,10 @@ fn the_next_push_completes_an_interrupted_one() {
         .ok(&["mirror", "pull", "/app", "here", "--plain"]);
     copy(&here, &base);
     let words = ["mirror", "push", "here", "/app"];
-    let get = |path| faults.fixture.ok(&["get", path]).out;
+    let values = || {
+        let mut client = faults.fixture.session();
+        ["/app/a", "/app/d/b"].map(|path| client.get(path).unwrap())
+    };
     for end in ENDS {
         let before = || {
             faults.populate("old");
@@ -196,12 +199,10 @@ fn the_next_push_completes_an_interrupted_one() {
             fs::write(here.join("d/b"), "new").unwrap();
         };
         faults.every_step(&words, end, before, || {
-            assert_eq!(get("/app/a"), get("/app/d/b"));
+            let [a, b] = values();
+            assert_eq!(a, b);
             faults.fixture.ok(&words);
-            assert_eq!(
-                (get("/app/a").trim(), get("/app/d/b").trim()),
-                ("new", "new")
-            );
+            assert_eq!(values(), [b"new", b"new"]);
             // Keep the source directory of `populate` in sync with the changed nodes.
             fs::remove_dir_all(faults.path("planted")).unwrap();
             let words = ["mirror", "pull", "/app", "planted", "--plain"];

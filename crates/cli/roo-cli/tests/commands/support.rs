@@ -18,6 +18,7 @@ use process::{Server, configure, keep_port, roo};
 use roo_testkit::disk::copy_dir;
 use roo_testkit::process::Process;
 use roo_testkit::servers::log_end;
+use roo_testkit::session::Session;
 use roo_testkit::wait::{WAIT_TIMEOUT, await_true};
 use tempfile::TempDir;
 
@@ -69,6 +70,11 @@ impl Fixture {
     /// Restarts the server with the same port and data.
     pub(crate) fn start(&mut self) {
         self.server = Some(Server::of(self.path()));
+    }
+
+    /// A session, which takes much less CPU time than a command for each request.
+    pub(crate) fn session(&self) -> Session {
+        self.server.as_ref().unwrap().session()
     }
 
     pub(crate) fn path(&self) -> &Path {

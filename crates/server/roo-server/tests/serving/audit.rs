@@ -486,7 +486,7 @@ fn in_an_ensemble_the_server_of_the_client_writes_the_lines() {
 #[test]
 fn a_write_has_a_line_even_if_its_leader_is_lost() {
     let ensemble = Ensemble::start();
-    let mut client = ensemble.at_follower();
+    let mut client = ensemble.short_session_at_follower();
     ensemble.proxies.iter().for_each(Proxy::stall);
     client.send_create(1, "/a");
     wait_for(ensemble.addresses[2], "outstanding_requests", |n| n >= 1);

@@ -47,6 +47,15 @@ pub(crate) fn session(address: SocketAddr) -> wire::Client {
     wire::Client::connect(address, &ConnectRequest::default()).unwrap()
 }
 
+/// Starts a session with this timeout in ms.
+pub(crate) fn session_with(address: SocketAddr, timeout: i32) -> wire::Client {
+    let hello = ConnectRequest {
+        timeout,
+        ..ConnectRequest::default()
+    };
+    wire::Client::connect(address, &hello).unwrap()
+}
+
 /// The body of a multi or a multiRead that repeats one operation.
 pub(crate) fn multi(op: i32, body: &[u8], count: usize) -> Vec<u8> {
     wire::multi(&vec![(op, body.to_vec()); count])
@@ -85,6 +94,11 @@ impl Client {
     /// Connects and starts a session.
     pub(crate) fn session(address: SocketAddr) -> Self {
         Self(session(address))
+    }
+
+    /// Like [`Self::session`], with this timeout in ms.
+    pub(crate) fn session_with(address: SocketAddr, timeout: i32) -> Self {
+        Self(session_with(address, timeout))
     }
 
     /// Sends a handshake.

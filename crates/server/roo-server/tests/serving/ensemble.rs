@@ -10,6 +10,7 @@ use roo_proto::settings::ReadMode;
 use roo_server::server::RunningServer;
 use roo_testkit::proxy::Proxy;
 use roo_testkit::servers::{await_mode, free_address};
+use roo_testkit::wait::SHORT_TIMEOUT_MS;
 use tempfile::TempDir;
 
 use crate::client::{Client, start};
@@ -86,6 +87,12 @@ impl Ensemble {
     /// A session at server 1, which reaches the leader through proxies.
     pub(crate) fn at_follower(&self) -> Client {
         Client::session(self.addresses[2])
+    }
+
+    /// Like [`Self::at_follower`], for a test that waits until the follower, cut off from its leader,
+    /// disconnects the client. A shorter session timeout makes that happen sooner.
+    pub(crate) fn short_session_at_follower(&self) -> Client {
+        Client::session_with(self.addresses[2], 2 * SHORT_TIMEOUT_MS)
     }
 
     /// Stops the servers and returns the directory with their data.

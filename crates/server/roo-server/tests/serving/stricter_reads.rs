@@ -71,7 +71,10 @@ fn replies_keep_the_order_of_their_requests() {
 #[test]
 fn clients_waiting_for_a_lost_leader_are_disconnected() {
     let ensemble = Ensemble::start();
-    let (mut reader, mut other) = (ensemble.at_follower(), ensemble.at_follower());
+    let (mut reader, mut other) = (
+        ensemble.short_session_at_follower(),
+        ensemble.short_session_at_follower(),
+    );
     ensemble.proxies.iter().for_each(Proxy::stall);
     reader.send_exists(1, "/a", false);
     await_round(&mut other);

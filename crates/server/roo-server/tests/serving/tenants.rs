@@ -13,9 +13,11 @@ use roo_proto::quota::ServiceLimits;
 use roo_proto::request::Request;
 use roo_server::security::auth::digest_id;
 use roo_testkit::wait::{LONG_TIMEOUT_MS, SHORT_TIMEOUT_MS};
-use roo_testkit::wire::{self, Client, ConnectRequest, Encoder, code, op};
+use roo_testkit::wire::{self, Client, Encoder, code, op};
 
-use crate::client::{await_log, call, log_in, metric, multi, next, serve, wait_for, watch};
+use crate::client::{
+    await_log, call, log_in, metric, multi, next, serve, session_with, wait_for, watch,
+};
 
 fn enforcing(config: &mut ServerConfig) {
     config.enforce_quota = true;
@@ -30,14 +32,6 @@ fn session(address: SocketAddr) -> Client {
 }
 
 /// Requests wait for at most a third of the timeout.
-fn session_with(address: SocketAddr, timeout: i32) -> Client {
-    let hello = ConnectRequest {
-        timeout,
-        ..ConnectRequest::default()
-    };
-    Client::connect(address, &hello).unwrap()
-}
-
 /// Creates nodes at the top level, and limits what clients can do with the first one.
 fn limit(address: SocketAddr, names: &[&str], limits: &str) {
     let mut client = session(address);

@@ -6,7 +6,6 @@ use std::process::Stdio;
 
 use roo_client::internals::inspect::Claim;
 use roo_testkit::process::Process;
-use roo_testkit::session::Session;
 use roo_testkit::wait::{await_some, await_true, concurrently};
 
 use super::{SHORT_SESSION, fixture};
@@ -71,8 +70,7 @@ fn every_process_is_gone_before_the_lock_of_a_killed_or_suspended_roo_is_free() 
     for name in ["KILL", "STOP"] {
         with_each_job(|fixture, path, job| {
             let watchdog = watchdog_of(&job);
-            // A session polls for the expiry with much less CPU time than `roo lock --list`.
-            let mut client = Session::open(fixture.hosts.parse().unwrap()).unwrap();
+            let mut client = fixture.session();
             let mut holders = || {
                 // The lock's own node is a container, which the server may have removed.
                 let names = client.children(path).unwrap_or_else(|_| {

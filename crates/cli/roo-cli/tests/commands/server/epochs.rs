@@ -124,7 +124,8 @@ fn the_leader_names_an_observer_whose_epochs_are_too_high_and_lets_it_recover() 
     let dir = tempfile::tempdir().unwrap();
     let members = [Role::Participant, Role::Participant, Role::Observer].map(|it| (kind(), it));
     let builder = Cluster::builder(dir.path()).members(&members);
-    let mut ensemble = builder.start().unwrap();
+    // The observer is refused for `syncLimit`.
+    let mut ensemble = builder.settings(&["syncLimit=3"]).start().unwrap();
     ensemble[2].stop().unwrap();
     for name in ["acceptedEpoch", "currentEpoch"] {
         fs::write(ensemble[2].data_dir().join("version-2").join(name), "900").unwrap();
