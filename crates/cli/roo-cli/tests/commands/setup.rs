@@ -110,8 +110,9 @@ impl Host {
     }
 }
 
+// Tests start in the order of their names. This one may wait for 40 s, so it shouldn't start last.
 #[test]
-fn two_hosts_join_at_once_and_the_first_is_replaced_at_its_own_address() {
+fn after_two_hosts_join_at_once_the_first_is_replaced_at_its_own_address() {
     let [a, b, c, d] = [(); 4].map(|()| Host::new());
     let (first, join) = a.init();
     a.run("create /kept x").assert_code(0);
