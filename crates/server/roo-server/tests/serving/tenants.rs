@@ -31,7 +31,6 @@ fn session(address: SocketAddr) -> Client {
     session_with(address, LONG_TIMEOUT_MS)
 }
 
-/// Requests wait for at most a third of the timeout.
 /// Creates nodes at the top level, and limits what clients can do with the first one.
 fn limit(address: SocketAddr, names: &[&str], limits: &str) {
     let mut client = session(address);

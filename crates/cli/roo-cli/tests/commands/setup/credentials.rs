@@ -358,6 +358,7 @@ fn a_full_tree_blocks_no_change_of_credentials() {
     for (length, count) in [(120_000, 100), (4000, 60), (100, 60)] {
         let create = format!("create -s /n {}", "x".repeat(length));
         fs::write(&script, format!("{create}\n").repeat(count)).unwrap();
+        // The script's last commands fail. The command after it checks that a full tree is the reason.
         Output::of(a.command("shell").stdin(fs::File::open(&script).unwrap()));
         a.run(&create).assert_err("memory");
     }
