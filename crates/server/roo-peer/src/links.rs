@@ -185,14 +185,7 @@ impl PeerLinks {
         }
     }
 
-    /// Sets the ensemble's identity, a hash of its configured name. Two servers refuse each other
-    /// if both know their ensemble and it differs. Existing streams and links aren't checked again.
-    pub fn set_identity(&self, identity: u64) {
-        self.shared.local.lock().identity = Some(identity);
-    }
-
-    /// Sets the cluster id of this server's data. Two servers refuse each other if their cluster
-    /// ids differ and both are final. Existing streams and links aren't checked again.
+    /// Replaces [`Parameters::cluster_id`]. Existing streams and links aren't checked again.
     pub fn set_cluster_id(&self, cluster_id: ClusterId) {
         self.shared.local.lock().cluster_id = Some(cluster_id);
     }

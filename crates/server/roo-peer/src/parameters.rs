@@ -6,7 +6,7 @@ use std::time::Duration;
 use roo_proto::ids::ServerId;
 use roo_proto::settings::{BindAttempts, Listen};
 
-use crate::events::ClientPortNumbers;
+use crate::events::{ClientPortNumbers, ClusterId};
 use crate::login::Logins;
 use crate::secret::SecretConfig;
 use crate::stream::IdleTimer;
@@ -16,6 +16,13 @@ use crate::stream::IdleTimer;
 pub struct Parameters {
     /// This server's id.
     pub id: ServerId,
+    /// A hash of the ensemble's configured name. Two servers refuse each other if both have one and
+    /// they differ.
+    pub identity: Option<u64>,
+    /// The cluster id of this server's data, until [`crate::PeerLinks::set_cluster_id`] changes it.
+    /// Two servers refuse each other if their cluster ids differ and both are final. A peer that gets
+    /// a handshake without one can't make its own final while that connection lasts.
+    pub cluster_id: Option<ClusterId>,
     /// This server's client ports, which it reports to the others.
     pub client_ports: ClientPortNumbers,
     /// Where to listen. Key `quorumListenOnAllIPs`.
@@ -76,6 +83,8 @@ impl Parameters {
     pub fn with_defaults(id: ServerId) -> Self {
         Self {
             id,
+            identity: None,
+            cluster_id: None,
             client_ports: ClientPortNumbers::default(),
             listen: Listen::OwnAddresses,
             bind_attempts: BindAttempts::Auto,

@@ -101,8 +101,8 @@ impl Shared {
             local: Mutex::new(LocalServer {
                 id: parameters.id,
                 instance,
-                identity: None,
-                cluster_id: None,
+                identity: parameters.identity,
+                cluster_id: parameters.cluster_id,
                 client_ports: parameters.client_ports,
                 ensemble: ensemble.clone(),
                 own_member: ensemble.members.get(&parameters.id).cloned(),

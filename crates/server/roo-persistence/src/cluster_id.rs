@@ -172,10 +172,9 @@ impl ClusterIdTracker {
         }
     }
 
-    /// Calls `listener` with this server's cluster id, now and after every change. Only the first
-    /// listener receives changes; later ones are called just once.
+    /// Calls `listener` with this server's cluster id after every change. Only the first listener
+    /// counts.
     pub fn subscribe(&self, listener: impl Fn(ClusterId) + Send + Sync + 'static) {
-        listener(self.own());
         let _ = self.listener.set(Box::new(listener));
     }
 

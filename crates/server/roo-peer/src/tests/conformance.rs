@@ -565,10 +565,13 @@ fn a_peer_that_ends_is_unreachable_at_once_and_reachable_when_it_is_back(transpo
 }
 
 fn servers_of_different_ensembles_refuse_each_other(transport: &Transport) {
-    let [one, two, three] = [1, 2, 3].map(|id| transport.server(parameters(id)));
-    one.links.set_identity(0x11);
-    two.links.set_identity(0x22);
-    let [one, two, three] = introduced([one, two, three]);
+    let named = |(id, identity)| {
+        transport.server(Parameters {
+            identity,
+            ..parameters(id)
+        })
+    };
+    let [one, two, three] = introduced([(1, Some(0x11)), (2, Some(0x22)), (3, None)].map(named));
     let (reason, text) = refused(&one, two.id);
     assert_eq!(reason, RefusalReason::OtherEnsemble);
     check(&text, &["0000000000000022", "0000000000000011"]);
@@ -587,10 +590,13 @@ fn servers_with_different_histories_refuse_each_other_once_both_are_settled(tran
         is_settled,
         is_original: !is_settled,
     };
-    let [one, two, three] = [1, 2, 3].map(|id| transport.server(parameters(id)));
+    let [one, two, three] = [1_i64, 2, 3].map(|id| {
+        transport.server(Parameters {
+            cluster_id: Some(history(0x11 * id.unsigned_abs(), id == 2)),
+            ..parameters(id)
+        })
+    });
     one.links.set_cluster_id(history(0x11, true));
-    two.links.set_cluster_id(history(0x22, true));
-    three.links.set_cluster_id(history(0x33, false));
     let [one, two, three] = introduced([one, two, three]);
     let (reason, text) = refused(&one, two.id);
     assert_eq!(reason, RefusalReason::OtherEnsemble);

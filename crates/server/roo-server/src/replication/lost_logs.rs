@@ -67,11 +67,11 @@ pub(crate) fn give_up_if_safe(
     let links = member::start_links(
         config,
         member,
+        startup.cluster_id(),
         trust,
         logins,
         Arc::<PeerKinds>::clone(&kinds),
     )?;
-    links.set_cluster_id(startup.cluster_id());
     let began = Instant::now();
     loop {
         let is_safe = is_quorum_serving(&links, &kinds);

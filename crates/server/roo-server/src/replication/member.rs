@@ -17,6 +17,7 @@ use roo_peer::{ClientPortNumbers, Joiners, Parameters, PeerEvents, PeerLinks, Pe
 use roo_persistence::membership::with_configured_servers;
 use roo_proto::ensemble::{Ensemble, fingerprint};
 use roo_proto::ids::ServerId;
+use roo_proto::recovery::ClusterId;
 use roo_proto::settings::Listen;
 use roo_replica::{Config as ReplicaConfig, LocalSessions};
 use roo_zab::config::Config as ZabConfig;
@@ -166,13 +167,13 @@ pub fn connect(
     let (audit_log, sasl) = (shared.audit_log.as_ref(), shared.sasl.as_deref());
     let (logins, keytab) = peer_logins::start(&member.login, &config.auth, audit_log, sasl)?;
     let events = Arc::<PeerInbox>::clone(&inbox);
-    let links = Arc::new(start_links(config, member, trust, logins, events)?);
+    let tracker = &shared.ensemble.cluster_id;
+    let links = start_links(config, member, tracker.own(), trust, logins, events)?;
+    let links = Arc::new(links);
     shared.ensemble.links.get_or_init(|| Arc::downgrade(&links));
     let announcer = Arc::clone(&links);
-    shared
-        .ensemble
-        .cluster_id
-        .subscribe(move |id| announcer.set_cluster_id(id));
+    // The id can't have changed meanwhile, because the replica isn't running yet.
+    tracker.subscribe(move |id| announcer.set_cluster_id(id));
     Ok(Peers {
         links,
         inbox,
@@ -186,11 +187,13 @@ pub fn connect(
 pub(super) fn start_links(
     config: &ServerConfig,
     member: &EnsembleConfig,
+    cluster_id: ClusterId,
     trust: Option<SecretConfig>,
     logins: Option<Logins>,
     events: Arc<dyn PeerEvents>,
 ) -> Result<PeerLinks, StartError> {
     let mut parameters = parameters(config, member);
+    parameters.cluster_id = Some(cluster_id);
     parameters.shared_secret = trust;
     parameters.logins = logins;
     let servers = with_configured_servers(member.configured.as_ref(), &member.ensemble);
@@ -204,11 +207,7 @@ pub(super) fn start_links(
         )
         .with_trust_store(config.pki.trust.clone())
     });
-    let links = PeerLinks::start(parameters, &servers, tls, events)?;
-    if let Some(name) = &member.name {
-        links.set_identity(fingerprint(name));
-    }
-    Ok(links)
+    Ok(PeerLinks::start(parameters, &servers, tls, events)?)
 }
 
 fn pending_list(member: &EnsembleConfig) -> Option<&Ensemble> {
@@ -219,6 +218,7 @@ fn pending_list(member: &EnsembleConfig) -> Option<&Ensemble> {
 
 fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
     let mut parameters = Parameters::with_defaults(member.me);
+    parameters.identity = member.name.as_deref().map(fingerprint);
     parameters.listen = if member.quorum_listen_on_all_ips {
         Listen::AllInterfaces
     } else {
