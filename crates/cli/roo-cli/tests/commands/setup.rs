@@ -110,7 +110,6 @@ impl Host {
     }
 }
 
-// Tests start in the order of their names. This one may wait for 40 s, so it shouldn't start last.
 #[test]
 fn after_two_hosts_join_at_once_the_first_is_replaced_at_its_own_address() {
     let [a, b, c, d] = [(); 4].map(|()| Host::new());
@@ -137,6 +136,15 @@ fn after_two_hosts_join_at_once_the_first_is_replaced_at_its_own_address() {
     drop((others, successor));
     let _restarted = [a.start("join"), b.start(&join)];
     await_true("the data is there", || a.run("get /kept").out == "x\n");
+}
+
+#[test]
+fn a_host_whose_own_address_is_in_the_token_does_not_wait_for_itself() {
+    let host = Host::new();
+    let (server, join) = host.init();
+    drop(server);
+    fs::remove_dir_all(host.dir()).unwrap();
+    host.start(&join).await_log("refused");
 }
 
 #[test]

@@ -81,7 +81,8 @@ impl HostArguments {
         )
     }
 
-    /// Checks the options, and returns listeners on the server's ports.
+    /// Checks the options, and that the server's ports are free. Returns listeners on the client port
+    /// and on the peer port, which the ensemble probes before it admits a host.
     pub(super) fn check(&self) -> Result<Vec<TcpListener>> {
         let name = self.name();
         for host in self.host.iter().chain([&name]) {
@@ -107,7 +108,11 @@ impl HostArguments {
         let listen = |(option, port)| {
             self.listen(port).with_context(|| format!("cannot listen on port {port} (see --{option}-port, or --adopt for a server that is running)"))
         };
-        ports.into_iter().map(listen).collect()
+        let mut listeners = ports.into_iter().map(listen).collect::<Result<Vec<_>>>()?;
+        // Close the join port. A token may list this address for a host that has died, and the request
+        // would wait for an answer from this process.
+        listeners.truncate(2);
+        Ok(listeners)
     }
 
     pub(super) fn listen(&self, port: u16) -> io::Result<TcpListener> {
