@@ -590,12 +590,16 @@ fn servers_with_different_histories_refuse_each_other_once_both_are_settled(tran
         is_settled,
         is_original: !is_settled,
     };
-    let [one, two, three] = [1_i64, 2, 3].map(|id| {
+    let start = |id, cluster_id| {
         transport.server(Parameters {
-            cluster_id: Some(history(0x11 * id.unsigned_abs(), id == 2)),
+            cluster_id: Some(cluster_id),
             ..parameters(id)
         })
-    });
+    };
+    let one = start(1, history(0x11, false));
+    let two = start(2, history(0x22, true));
+    let three = start(3, history(0x33, false));
+    // Server 1 settles its cluster id while it runs.
     one.links.set_cluster_id(history(0x11, true));
     let [one, two, three] = introduced([one, two, three]);
     let (reason, text) = refused(&one, two.id);
