@@ -144,7 +144,8 @@ fn a_host_whose_own_address_is_in_the_token_does_not_wait_for_itself() {
     let (server, join) = host.init();
     drop(server);
     fs::remove_dir_all(host.dir()).unwrap();
-    host.start(&join).await_log("refused");
+    // If the joining process still listened on that port, the request would time out instead.
+    host.start(&join).await_log("Connection refused");
 }
 
 #[test]
