@@ -477,8 +477,8 @@ const fn is_verdict(event: &Event) -> bool {
 /// In half of the seeds, session passwords are derived from a secret.
 fn session_keys(seed: u64, me: i64, life: u64) -> SessionKeys {
     let mut bytes = [0; 32];
-    for (part, number) in bytes.chunks_exact_mut(8).zip([seed, life]) {
-        part.copy_from_slice(&number.to_be_bytes());
+    for (part, number) in bytes.as_chunks_mut::<8>().0.iter_mut().zip([seed, life]) {
+        *part = number.to_be_bytes();
     }
     SessionKeys::new(me, bytes).with_secret(b"of the ensemble", seed.is_multiple_of(2))
 }

@@ -121,7 +121,7 @@ impl ClusterBuilder {
             .hosts
             .iter()
             .chain(std::iter::repeat(&Ipv4Addr::LOCALHOST));
-        let addresses = hosts.zip(ports.chunks_exact(PORTS));
+        let addresses = hosts.zip(ports.as_chunks::<PORTS>().0);
         for ((id, &(kind, role)), (host, ports)) in (1..).zip(&self.servers).zip(addresses) {
             cluster.members.push(Member {
                 id,

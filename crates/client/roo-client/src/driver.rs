@@ -289,10 +289,10 @@ impl Driver {
 
     /// Writes all buffered frames.
     fn write(&mut self) {
-        if let Some(link) = &mut self.link {
-            if let Err(error) = link.write() {
-                self.link_failed(&error);
-            }
+        if let Some(link) = &mut self.link
+            && let Err(error) = link.write()
+        {
+            self.link_failed(&error);
         }
     }
 

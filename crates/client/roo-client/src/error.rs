@@ -440,14 +440,14 @@ impl Error {
             write!(f, "operation {index} failed, so nothing was changed: ")?;
         }
         self.fmt_kind(f)?;
-        if let Some(chroot) = &self.0.chroot {
-            if self.0.kind == ErrorKind::NoNode {
-                write!(
-                    f,
-                    " (paths are relative to the chroot {}, which may not exist)",
-                    chroot.escape_debug()
-                )?;
-            }
+        if let Some(chroot) = &self.0.chroot
+            && self.0.kind == ErrorKind::NoNode
+        {
+            write!(
+                f,
+                " (paths are relative to the chroot {}, which may not exist)",
+                chroot.escape_debug()
+            )?;
         }
         if self.outcome_unknown() {
             f.write_str("; it may or may not have taken effect")?;

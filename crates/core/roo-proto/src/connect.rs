@@ -144,7 +144,7 @@ pub fn session_password(session: SessionId) -> [u8; PASSWORD_SIZE] {
     const MASK: u64 = (1 << 48) - 1;
     let mut state = ((session.0 ^ 0xB341_5C00) as u64 ^ MULTIPLIER) & MASK;
     let mut password = [0; PASSWORD_SIZE];
-    for word in password.chunks_exact_mut(4) {
+    for word in password.as_chunks_mut::<4>().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xB) & MASK;
         #[allow(clippy::cast_possible_truncation)] // The upper 32 of 48 bits.
         let random = (state >> 16) as u32;

@@ -183,7 +183,7 @@ impl Pattern {
         let Some(replacement) = &self.replacement else {
             return Some(text);
         };
-        let substitute = |found: &Captures<'_>| {
+        let substitute = |found: &Captures<'_, str>| {
             let part = |part: &Part| match part {
                 Part::Text(text) => text.clone(),
                 Part::Reference(number) => {

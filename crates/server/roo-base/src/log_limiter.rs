@@ -60,14 +60,14 @@ impl LogLimiter {
         let renew = |end: u64| (now.0 >= end).then(|| now.after(self.interval).0);
         if self
             .interval_end
-            .fetch_update(Relaxed, Relaxed, renew)
+            .try_update(Relaxed, Relaxed, renew)
             .is_ok()
         {
             self.lines_left.store(self.max_lines - 1, Relaxed);
             return true;
         }
         let take = |left: u32| left.checked_sub(1);
-        self.lines_left.fetch_update(Relaxed, Relaxed, take).is_ok()
+        self.lines_left.try_update(Relaxed, Relaxed, take).is_ok()
     }
 
     /// Counts a line against the limit. Returns `None` if it must be suppressed, otherwise the

@@ -116,8 +116,8 @@ impl AdminConfig {
 fn url(text: &str, _: String) -> Read<String> {
     let path = text.trim_end_matches('/');
     let is_path = path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
-    let path = Some(path).filter(|_| is_path && !path.contains(['?', '#', '%']));
-    path.map(Into::into)
+    (is_path && !path.contains(['?', '#', '%']))
+        .then(|| path.into())
         .ok_or_else(|| "a path such as /commands".into())
 }
 

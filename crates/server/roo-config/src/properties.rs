@@ -45,14 +45,11 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
 /// The text of a file in UTF-16, as some editors and shells write it.
 #[must_use]
 pub fn from_utf16(bytes: &[u8]) -> Option<String> {
-    let from_bytes = match bytes {
-        [0xFF, 0xFE, ..] | [1..=0x7F, 0, 1..=0x7F, 0, ..] => u16::from_le_bytes,
-        [0xFE, 0xFF, ..] | [0, 1..=0x7F, 0, 1..=0x7F, ..] => u16::from_be_bytes,
+    let text = match bytes {
+        [0xFF, 0xFE, ..] | [1..=0x7F, 0, 1..=0x7F, 0, ..] => String::from_utf16le_lossy(bytes),
+        [0xFE, 0xFF, ..] | [0, 1..=0x7F, 0, 1..=0x7F, ..] => String::from_utf16be_lossy(bytes),
         _ => return None,
     };
-    let units = bytes.chunks_exact(2);
-    let units: Vec<u16> = units.map(|pair| from_bytes([pair[0], pair[1]])).collect();
-    let text = String::from_utf16_lossy(&units);
     Some(text.trim_start_matches('\u{feff}').to_owned())
 }
 

@@ -107,8 +107,9 @@ fn state_of(body: &[u8]) -> &[u8] {
 /// The entries of a snapshot's body.
 pub fn entries_of(body: &[u8]) -> Vec<Entry> {
     let count = usize::try_from(number(body.get(8..16).unwrap_or_default()));
-    let chunks = body.get(16..).unwrap_or_default().chunks_exact(16);
+    let (chunks, _) = body.get(16..).unwrap_or_default().as_chunks::<16>();
     chunks
+        .iter()
         .take(count.unwrap_or(0))
         .map(|chunk| Entry {
             zxid: Zxid(number(&chunk[..8]).cast_signed()),

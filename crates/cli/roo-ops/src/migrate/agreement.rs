@@ -32,7 +32,7 @@ pub(super) async fn find_lagging(
     let target = newest(probed.filter_map(ProbedStatus::zxid));
     let lagging = servers.iter().filter_map(|report| {
         let is_lagging = report.probed()?.zxid().is_none_or(|zxid| zxid < target);
-        Some((report, report.address.as_deref()?)).filter(|_| is_lagging)
+        is_lagging.then_some((report, report.address.as_deref()?))
     });
     let waits = lagging.map(|(report, address)| async move {
         let began = Instant::now();

@@ -429,7 +429,8 @@ impl Request {
                 };
                 once(shell, words).or_else(|failure| {
                     let code = zkcli_code(failure.exit);
-                    failure.into_zkcli_wording().report("");
+                    // zkCli.sh has exit codes of its own.
+                    let _ = failure.into_zkcli_wording().report("");
                     exit_with(code)
                 })
             }

@@ -98,11 +98,11 @@ impl Group {
                     return Ok(membership);
                 }
                 Err(error) if has_kind(&error, &ErrorKind::NodeExists) => {
-                    if may_have_created {
-                        if let Some(stat) = stat_if_owned(&self.client, &path).await? {
-                            membership.joined = Zxid(stat.czxid);
-                            return Ok(membership);
-                        }
+                    if may_have_created
+                        && let Some(stat) = stat_if_owned(&self.client, &path).await?
+                    {
+                        membership.joined = Zxid(stat.czxid);
+                        return Ok(membership);
                     }
                     membership.is_member = false;
                     return Err(error);

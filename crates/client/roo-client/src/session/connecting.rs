@@ -165,10 +165,9 @@ impl Session {
         if let Phase::AwaitLink { address, .. }
         | Phase::AwaitHandshake { address, .. }
         | Phase::LoggingIn { address, .. } = self.phase
+            && self.connecting.failures.len() < FAILURES_MAX
         {
-            if self.connecting.failures.len() < FAILURES_MAX {
-                self.connecting.failures.push(format!("{address}: {why}"));
-            }
+            self.connecting.failures.push(format!("{address}: {why}"));
         }
         self.try_next(now, effects);
     }

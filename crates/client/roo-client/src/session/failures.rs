@@ -80,10 +80,10 @@ impl Session {
                 RequestKind::Call { id, is_awaited, .. } if *id == call => Some(is_awaited),
                 _ => None,
             });
-            if let Some(is_awaited) = sent {
-                if std::mem::replace(is_awaited, false) {
-                    complete(call, Err(failure(true)), effects);
-                }
+            if let Some(is_awaited) = sent
+                && std::mem::replace(is_awaited, false)
+            {
+                complete(call, Err(failure(true)), effects);
             }
         }
     }

@@ -179,10 +179,11 @@ impl Session {
                 let is_unknown_op = header.err == ErrorCode::UNIMPLEMENTED && retry_frame.is_some();
                 let watcher = watch.as_ref().map(|watch| watch.watcher);
                 let is_watching = watch.is_some_and(|watch| self.set_watch(header.err, *watch));
-                if let Some(watcher) = watcher {
-                    if is_watching && !is_awaited {
-                        self.on_unwatch(watcher, effects);
-                    }
+                if let Some(watcher) = watcher
+                    && is_watching
+                    && !is_awaited
+                {
+                    self.on_unwatch(watcher, effects);
                 }
                 if let (Some(unwatch), ErrorCode::OK) = (unwatch, header.err) {
                     let (watch_kind, path) = *unwatch;

@@ -93,10 +93,10 @@ impl Session {
             complete(call.id, Err(failure), effects);
             return;
         }
-        if let Some(timeout) = self.options.request_timeout {
-            if !call.has_no_timeout {
-                self.deadlines.push_back((now.after(timeout), call.id));
-            }
+        if let Some(timeout) = self.options.request_timeout
+            && !call.has_no_timeout
+        {
+            self.deadlines.push_back((now.after(timeout), call.id));
         }
         self.queue.push_back(call);
         self.send_queued(effects);
@@ -149,10 +149,10 @@ impl Session {
             return;
         }
         for sent in &mut self.sent {
-            if let RequestKind::Call { id, is_awaited, .. } = &mut sent.kind {
-                if *id == call {
-                    *is_awaited = false;
-                }
+            if let RequestKind::Call { id, is_awaited, .. } = &mut sent.kind
+                && *id == call
+            {
+                *is_awaited = false;
             }
         }
     }

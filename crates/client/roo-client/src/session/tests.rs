@@ -306,13 +306,13 @@ fn notified(notice: Notice) -> String {
 /// Describes a frame in words.
 fn describe(frame: &[u8], state: SessionState) -> String {
     let packet = &frame[4..];
-    if !state.is_connected() {
-        if let Ok(connect) = ConnectRequest::decode(packet) {
-            return format!(
-                "send connect {} after {}",
-                connect.session, connect.last_zxid_seen
-            );
-        }
+    if !state.is_connected()
+        && let Ok(connect) = ConnectRequest::decode(packet)
+    {
+        return format!(
+            "send connect {} after {}",
+            connect.session, connect.last_zxid_seen
+        );
     }
     let (header, body) = RequestHeader::split(packet).expect("a header");
     let request = request::decode(header.op, body, usize::MAX).expect("a request");

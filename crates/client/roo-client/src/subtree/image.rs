@@ -178,12 +178,11 @@ impl Image {
             .into_iter()
             .flat_map(|transaction| transaction.changes)
         {
-            if let Some(stat) = change.parent {
-                if let Some((parent, _)) = path::split(&change.path) {
-                    if let Some(parent) = self.nodes.get_mut(parent) {
-                        parent.stat = stat;
-                    }
-                }
+            if let Some(stat) = change.parent
+                && let Some((parent, _)) = path::split(&change.path)
+                && let Some(parent) = self.nodes.get_mut(parent)
+            {
+                parent.stat = stat;
             }
             if !self.filter_change(change.kind, &change.path) {
                 continue;

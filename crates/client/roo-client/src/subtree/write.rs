@@ -386,11 +386,11 @@ impl<P: FnMut(usize)> Batch<'_, P> {
             }
         }
         let ops = std::mem::take(&mut self.ops);
-        if !ops.is_empty() {
-            if let Err(error) = client.multi(ops).await {
-                let failed = self.change_indexes.get(error.failed_op().unwrap_or(0));
-                return Err(self.failure(failed.copied().unwrap_or(start), error));
-            }
+        if !ops.is_empty()
+            && let Err(error) = client.multi(ops).await
+        {
+            let failed = self.change_indexes.get(error.failed_op().unwrap_or(0));
+            return Err(self.failure(failed.copied().unwrap_or(start), error));
         }
         (self.progress)(end - start);
         self.change_indexes.clear();

@@ -171,10 +171,10 @@ fn list_fingerprint(list: &Ensemble) -> u64 {
         if let (MemberRole::Voter, Some(weight)) = (member.role, weights.get(id)) {
             text.push_str(&format!("*{weight}"));
         }
-        if let Voting::Hierarchical { groups, .. } = &list.voting {
-            if let Some((group, _)) = groups.iter().find(|(_, ids)| ids.contains(id)) {
-                text.push_str(&format!("@{group}"));
-            }
+        if let Voting::Hierarchical { groups, .. } = &list.voting
+            && let Some((group, _)) = groups.iter().find(|(_, ids)| ids.contains(id))
+        {
+            text.push_str(&format!("@{group}"));
         }
     }
     super::fingerprint(&text)

@@ -209,7 +209,7 @@ impl SnapshotScanner {
     /// Advances to the next length or count in the ACL table, or to the first node after the table.
     fn expect_acl_field(&mut self) {
         if self.strings > 0 {
-            let is_scheme = self.strings % 2 == 0;
+            let is_scheme = self.strings.is_multiple_of(2);
             self.skip += if is_scheme { PERMS_SIZE } else { 0 };
             self.next = Field::AclString;
         } else if self.acls > 0 {

@@ -40,7 +40,7 @@ fn recorded_messages_are_decoded_and_encoded_as_by_apache() {
 
 fn unhex(text: &str) -> Vec<u8> {
     let digit = |byte: u8| (byte as char).to_digit(16).unwrap();
-    let pairs = text.as_bytes().chunks_exact(2);
+    let pairs = text.as_bytes().as_chunks::<2>().0.iter();
     pairs
         .map(|pair| u8::try_from(digit(pair[0]) << 4 | digit(pair[1])).unwrap())
         .collect()

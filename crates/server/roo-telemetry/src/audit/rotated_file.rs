@@ -157,11 +157,11 @@ impl OpenFile {
             roo_os::disk::sync_dir(directory(path))?;
         }
         let metadata = file.metadata()?;
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if metadata.is_file() && metadata.len() > 0 && !is_mid_line {
             File::open(path)?.read_exact_at(&mut last, metadata.len() - 1)?;
         }
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         Ok(Self {

@@ -454,7 +454,9 @@ impl FileReader {
         let skip = usize::try_from((sector - self.offset % sector) % sector).unwrap_or(0);
         tail.get(skip..).is_some_and(|aligned| {
             aligned
-                .chunks_exact(SECTOR)
+                .as_chunks::<SECTOR>()
+                .0
+                .iter()
                 .any(|sector| sector.iter().all(|&b| b == 0))
         })
     }

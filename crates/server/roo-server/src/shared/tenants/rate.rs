@@ -38,7 +38,7 @@ impl Rate {
         // The update can't fail, because the closure always returns `Some`.
         let _ = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
 
     /// Forgets everything that was charged.
