@@ -23,7 +23,9 @@ pub const HEADER: usize = 16;
 const BLOCK: usize = 4096;
 
 fn c_compiler() -> Command {
-    Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
+    let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    compiler.arg("-std=gnu23");
+    compiler
 }
 
 /// A program that runs `program` with the libraries in `LD_PRELOAD`. The `roo` in packages is static and

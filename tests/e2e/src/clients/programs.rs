@@ -204,7 +204,7 @@ pub(crate) fn python_with_kerberos() -> Result<PathBuf> {
 }
 
 fn compile_c(file: &Path, program: &Path) -> Result<Command> {
-    let mut cc = command_line("cc -std=gnu11 -Wall -Wextra -Werror -DTHREADED -o");
+    let mut cc = command_line("cc -std=gnu23 -Wall -Wextra -Werror -DTHREADED -o");
     cc.args([program, file]);
     output_of(cc.args(["-lzookeeper_mt", "-lpthread"]))?;
     Ok(Command::new(program))

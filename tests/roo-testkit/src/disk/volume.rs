@@ -40,7 +40,7 @@ impl Volume {
         [dir, &fuse_dir].iter().try_for_each(fs::create_dir_all)?;
         let source = root().join("tests/roo-testkit/src/disk/device.c");
         output_of(
-            Command::new("cc")
+            super::c_compiler()
                 .arg(source)
                 .args(["-O2", "-I/usr/include/fuse3", "-lfuse3", "-o"])
                 .arg(&program),
