@@ -112,7 +112,7 @@ const ISOLATED: [&str; 3] = ["Dubbo", "Pulsar", "Patroni"];
 const IS_ISOLATED: &str = "E2E_HAS_ONLY_LOOPBACK";
 
 /// Patroni's packages in PyPI.
-const PATRONI: [&str; 2] = ["patroni[zookeeper]==4.1.5", "psycopg2-binary==2.9.13"];
+const PATRONI: [&str; 2] = ["patroni[zookeeper]==4.1.6", "psycopg2-binary==2.9.13"];
 
 /// Options for all processes in Java.
 const OPTIONS: &str = "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
@@ -209,7 +209,7 @@ pub(crate) fn program(system: &System) -> Result<Command> {
     let mut command = programs::system(system.class, &pom(system))?;
     if system.class == "Patroni" {
         let venv = root().join("target/e2e/clients/systems/Patroni/venv");
-        let python = programs::environment(&["python3", "-m", "venv"], &venv, &PATRONI)?;
+        let python = programs::environment(&venv, &PATRONI)?;
         command.env("TRIAL_PYTHON", python);
     }
     Ok(command)

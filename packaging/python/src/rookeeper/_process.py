@@ -1,7 +1,5 @@
 """Finds ``roo``, runs it, and exchanges lines of JSON with it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

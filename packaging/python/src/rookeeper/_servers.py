@@ -1,7 +1,5 @@
 """A server, an ensemble, and the faults that both can inject."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures for pytest, which finds them when the package is installed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any

@@ -156,16 +156,15 @@ fn python_script(source: &Path, work: &Path, script: &str) -> Result<Command> {
 /// The Python of an environment with the packages in `requirements.txt`.
 pub(crate) fn python(source: &Path, work: &Path) -> Result<PathBuf> {
     let packages = source.join("requirements.txt").display().to_string();
-    let create = ["python3", "-m", "venv"];
-    environment(&create, &work.join("venv"), &["--requirement", &packages])
+    environment(&work.join("venv"), &["--requirement", &packages])
 }
 
 /// The Python of an environment, which is created if necessary. `packages` are arguments of
 /// `pip install`.
-pub(crate) fn environment(create: &[&str], venv: &Path, packages: &[&str]) -> Result<PathBuf> {
+pub(crate) fn environment(venv: &Path, packages: &[&str]) -> Result<PathBuf> {
     let _lock = lock(&venv.with_added_extension("lock"))?;
     if !venv.join("bin/pip").exists() {
-        output_of(Command::new(create[0]).args(&create[1..]).arg(venv))?;
+        output_of(command_line("python3 -m venv").arg(venv))?;
     }
     // The `pip` script contains the directory of its installation, which may have moved since.
     let python = venv.join("bin/python3");
@@ -188,19 +187,12 @@ pub(crate) fn clickhouse() -> Result<Command> {
     python_script(&source, &work, "main.py")
 }
 
-/// Creates a Python environment that includes Debian's packages.
-pub(crate) const SYSTEM_VENV: [&str; 4] =
-    ["/usr/bin/python3", "-m", "venv", "--system-site-packages"];
-
-/// A Python environment with kazoo and Debian's package `python3-kerberos`.
+/// A Python environment with kazoo and its library for Kerberos, which pip compiles.
 pub(crate) fn python_with_kerberos() -> Result<PathBuf> {
     let (source, work) = directories("kazoo")?;
     let packages = source.join("requirements.txt").display().to_string();
-    environment(
-        &SYSTEM_VENV,
-        &work.join("kerberos"),
-        &["--requirement", &packages],
-    )
+    let packages = ["--requirement", &packages, "kerberos==1.3.1"];
+    environment(&work.join("kerberos"), &packages)
 }
 
 fn compile_c(file: &Path, program: &Path) -> Result<Command> {

@@ -14,7 +14,7 @@ use roo_testkit::servers::empty_dir;
 
 use super::packages::pytest_verdict;
 use super::{Fixture, Verdicts, sources};
-use crate::clients::programs::{SYSTEM_VENV, environment};
+use crate::clients::programs::environment;
 
 const RUN_TIMEOUT: Duration = Duration::from_hours(1);
 
@@ -25,7 +25,7 @@ pub(super) fn prepare(work: &Path) -> Result<()> {
         &fs::read_to_string(&packages)?,
         || {
             let options = ["--no-deps", "--requirement", &packages.to_string_lossy()];
-            environment(&SYSTEM_VENV, &work.join("venv"), &options).map(drop)
+            environment(&work.join("venv"), &options).map(drop)
         },
     )
 }

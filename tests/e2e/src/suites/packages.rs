@@ -88,12 +88,12 @@ fn go_verdict(line: &str) -> Option<(String, Verdict)> {
 
 /// The wheel contains the tests, which need a running server.
 pub(super) fn aiozk(fixture: &Fixture) -> Result<Verdicts> {
-    let packages = "aiozk==0.32.0 pytest==8.4.2 pytest-timeout==2.4.0 pytest-asyncio pytest-mock";
+    let packages = "aiozk==0.32.0 pytest==9.2.0 pytest-timeout==2.4.0 pytest-asyncio pytest-mock";
     let (packages, venv) = (
         Vec::from_iter(packages.split(' ')),
         fixture.work.join("venv"),
     );
-    let python = environment(&["python3", "-m", "venv"], &venv, &packages)?;
+    let python = environment(&venv, &packages)?;
     let data = fixture.bin().join("data");
     empty_dir(&data)?;
     let server = Server::start(fixture.kind, &data, &[])?;
