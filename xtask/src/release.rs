@@ -4,6 +4,7 @@
 //!
 //! The same commit gives the same files if the same compiler and packages are installed.
 
+mod c_runtime;
 pub(crate) mod candidate;
 mod chart;
 mod check;
@@ -36,7 +37,7 @@ debian, image, packages, pom, chart, book and crates; the default is all of them
   --program FILE    package this program instead of building one, which takes many minutes. For a
                     trial, target/debug/roo will do
   --check           also test each part as its users would use it
-  --install-tools   install the programs that are missing, on Debian and as root
+  --install-tools   install missing programs with micromamba, and with apt-get as root
   --image-files     only lay out the files of the image; the Dockerfile calls this
 
 To run all tests and benchmarks with these files, use `cargo xtask release check`.";

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use serde_json::{Value, json};
 
+use super::c_runtime::{self, Library};
 use super::{Release, platform};
 use crate::tidy::{field, items};
 use crate::{output, root};
@@ -15,17 +16,6 @@ const PROGRAM: &str = "roo-cli";
 
 /// Beginnings of the names of files with licences.
 const LICENCES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
-
-/// Debian's packages whose code is in every static program, with their licences. `{}` is the
-/// version of the C compiler.
-const OF_THE_SYSTEM: [(&str, &str, &str); 2] = [
-    ("libc6-dev", "glibc", "LGPL-2.1-or-later"),
-    (
-        "libgcc-{}-dev",
-        "libgcc",
-        "GPL-3.0-or-later WITH GCC-exception-3.1",
-    ),
-];
 
 /// Writes `sbom.cdx.json` and `third-party.txt`.
 pub(super) fn write(release: &Release, dir: &Path) -> Result<()> {
@@ -49,10 +39,11 @@ pub(super) fn write(release: &Release, dir: &Path) -> Result<()> {
         .chain([PROGRAM, "--target", &target])
         .collect();
     let graph = Graph::of(&metadata, &output("cargo", &tree)?);
-    let list = serde_json::to_string_pretty(&graph.list(release)?)?;
+    let c_runtime = c_runtime::libraries()?;
+    let list = serde_json::to_string_pretty(&graph.list(release, &c_runtime)?)?;
     fs::write(dir.join("sbom.cdx.json"), &list)?;
     fs::write(release.out.join(release.name() + ".cdx.json"), list)?;
-    fs::write(dir.join("third-party.txt"), graph.licences()?)?;
+    fs::write(dir.join("third-party.txt"), graph.licences(&c_runtime)?)?;
     Ok(())
 }
 
@@ -84,7 +75,7 @@ impl<'m> Graph<'m> {
     }
 
     /// The list in CycloneDX's format.
-    fn list(&self, release: &Release) -> Result<Value> {
+    fn list(&self, release: &Release, c_runtime: &[Library]) -> Result<Value> {
         let lock = fs::read_to_string(root().join("Cargo.lock"))?;
         let checksums = checksums(&lock);
         let url = |id: &&str| {
@@ -111,15 +102,17 @@ impl<'m> Graph<'m> {
             }
             components.push(component);
         }
-        for (package, name, licence) in OF_THE_SYSTEM.iter().filter(|_| platform::IS_LINUX) {
-            let package = package.replace("{}", &output("cc", &["-dumpversion"])?);
-            let version = output(
-                "dpkg-query",
-                &["--show", "--showformat=${Version}", &package],
-            )?;
+        for Library {
+            name,
+            version,
+            licence,
+            sha256,
+        } in c_runtime
+        {
             components.push(json!({
                 "type": "library", "bom-ref": name, "name": name, "version": version,
                 "licenses": [{ "expression": licence }],
+                "hashes": [{ "alg": "SHA-256", "content": sha256 }],
             }));
         }
         let time = jiff::Timestamp::from_second(release.epoch.parse()?)?.to_string();
@@ -136,7 +129,7 @@ impl<'m> Graph<'m> {
     }
 
     /// The texts of all licences, each once, after the names of the packages that use it.
-    fn licences(&self) -> Result<String> {
+    fn licences(&self, c_runtime: &[Library]) -> Result<String> {
         let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for package in self.packages.values().filter(|it| !it["source"].is_null()) {
             let name = format!("{} {}", field(package, "name"), field(package, "version"));
@@ -155,11 +148,20 @@ impl<'m> Graph<'m> {
             }
         }
         let mut all = String::from(
-            "Licences of the libraries in RooKeeper. The list of all \
-             libraries is in sbom.cdx.json.\nThe program for Linux also contains parts of the GNU C \
-             Library (LGPL-2.1-or-later); RooKeeper's source\nand `cargo xtask release` build it \
-             with another version of that library.\n",
+            "Licences of the libraries in RooKeeper. The list of all libraries is in sbom.cdx.json.\n",
         );
+        for Library {
+            name,
+            version,
+            licence,
+            ..
+        } in c_runtime
+        {
+            all.push_str(&format!(
+                "\nThe program contains parts of {name} {version} ({licence}).\n\
+                 RooKeeper's source and `cargo xtask release` build it with another version of that library.\n"
+            ));
+        }
         for (licence, names) in users {
             let names: Vec<String> = names.into_iter().collect();
             let line = "=".repeat(80);
