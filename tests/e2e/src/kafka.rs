@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::clients::programs;
+use roo_testkit::apache::JVM_OPTIONS;
 use roo_testkit::servers::{Kind, Server, empty_dir, free_ports, output_of, roo_binary, root};
 
 /// A way for a broker to prove who it is.
@@ -73,7 +74,7 @@ fn check(login: &Login) -> Result<()> {
         kafka.arg("--zk-tls-config-file").arg(&settings);
     }
     let jaas = dir.join("kafka-jaas.conf");
-    let mut options = "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1".to_owned();
+    let mut options = format!("-Xmx256m {}", JVM_OPTIONS.join(" "));
     if jaas.exists() {
         options += &format!(" -Djava.security.auth.login.config={}", jaas.display());
     }

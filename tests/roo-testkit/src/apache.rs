@@ -8,14 +8,14 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cache::{lock, prepare_once};
-use crate::servers::{output_of, root};
+use crate::servers::{empty_dir, output_of, root};
 
-/// A release of Apache ZooKeeper, the newest of its minor version.
+/// A release of Apache ZooKeeper. Users still run the older ones, so tests prove compatibility with them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
     /// The version number.
     pub version: &'static str,
-    /// The newest logback that is compatible with this release's SLF4J.
+    /// The logback that this release ships, or else the newest that works with its SLF4J.
     logback: &'static str,
     /// Features of the newest release that this one lacks, as named in `tests/e2e/clients/roo`.
     pub lacks: &'static [&'static str],
@@ -24,7 +24,7 @@ pub struct Release {
 /// The release that RooKeeper is compared with.
 pub const NEWEST: Release = Release {
     version: "3.10.0",
-    logback: "1.3.15",
+    logback: "1.5.37",
     lacks: &[],
 };
 
@@ -114,16 +114,36 @@ pub fn libraries(dir: &Path, pom: &str) -> Result<PathBuf> {
         // Maven doesn't lock its local repository.
         let _lock = lock(&root().join("target/e2e/maven.lock"))?;
         fs::write(dir.join("pom.xml"), pom)?;
+        // Maven would leave the jars of other versions on the class path.
+        empty_dir(&dir.join("lib"))?;
         let mut maven = Command::new("mvn");
-        maven.args(["-q", "-B", "dependency:copy-dependencies"]);
+        maven.args(["-q", "-B", "dependency:3.11.0:copy-dependencies"]);
         maven.args(["-DoutputDirectory=lib", "-DincludeScope=runtime"]);
         output_of(maven.current_dir(dir)).map(drop)
     })?;
     Ok(dir.join("lib"))
 }
 
-/// Options of a JVM for a test, which is too short to gain from the optimising compiler.
-pub const JVM_OPTIONS: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+/// Options of a JVM for a test.
+pub const JVM_OPTIONS: [&str; 4] = [
+    // A test is too short to gain from the optimising compiler.
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    ALLOW_UNSAFE,
+    ALLOW_NATIVE,
+];
+
+/// Options of Apache's server when its speed is measured.
+pub const FAST_JVM_OPTIONS: &[&str] = &[
+    "-XX:+UseG1GC",
+    "-XX:+UseCompactObjectHeaders",
+    ALLOW_UNSAFE,
+    ALLOW_NATIVE,
+];
+
+// JLine, Netty and Snappy need these. Without them, the JVM adds warnings to a program's output.
+const ALLOW_UNSAFE: &str = "--sun-misc-unsafe-memory-access=allow";
+const ALLOW_NATIVE: &str = "--enable-native-access=ALL-UNNAMED";
 
 /// The command `java` with [`JVM_OPTIONS`]. Don't use it to measure speed.
 pub fn java() -> Command {
@@ -140,7 +160,8 @@ pub fn class_path() -> Result<OsString> {
 /// The class path of a release.
 pub fn class_path_of(release: Release) -> Result<OsString> {
     let home = home(release);
-    // The server, and the libraries that its own POM marks as provided.
+    // The server, and the libraries that its own POM marks as provided. They have the versions that
+    // Apache ships instead of the latest, since we compare with what its users run.
     let mut wanted = vec![
         ("org.apache.zookeeper", "zookeeper", release.version),
         ("io.dropwizard.metrics", "metrics-core", "4.1.12.1"),
@@ -152,7 +173,7 @@ pub fn class_path_of(release: Release) -> Result<OsString> {
     if release == NEWEST {
         // TLS needs Netty, which earlier releases bring with them.
         let netty = ["netty-handler", "netty-transport-classes-epoll"];
-        wanted.extend(netty.map(|artifact| ("io.netty", artifact, "4.1.130.Final")));
+        wanted.extend(netty.map(|artifact| ("io.netty", artifact, "4.1.138.Final")));
     }
     let lib = libraries(&home, &pom(&wanted))?;
     let conf = home.join("conf");

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use roo_testkit::apache::JVM_OPTIONS;
+use roo_testkit::apache::{FAST_JVM_OPTIONS, JVM_OPTIONS};
 use roo_testkit::cluster::{Cluster, Member, Profile, Role};
 use roo_testkit::servers::{Kind, Server, empty_dir, four_letter_word_within};
 use roo_testkit::wait::Wait;
@@ -22,8 +22,8 @@ pub(super) struct IsolatedCluster {
     /// Environment variables for the servers.
     pub(super) environment: BTreeMap<u8, Vec<(&'static str, OsString)>>,
     pub(super) network: Network,
-    /// Whether JVMs use their default compilers and collector, which take more CPU time at first.
-    pub(super) has_default_jvm: bool,
+    /// Whether JVMs have the options of the benchmarks, which take more CPU time at first.
+    pub(super) has_fast_jvm: bool,
     /// The number of servers in the ensemble. The spare ones follow them.
     size: u8,
 }
@@ -56,7 +56,7 @@ impl IsolatedCluster {
             servers,
             environment: BTreeMap::new(),
             network,
-            has_default_jvm: false,
+            has_fast_jvm: false,
             size,
         })
     }
@@ -96,11 +96,12 @@ impl IsolatedCluster {
         let usual = Server::command(self.member(id).kind(), self.member(id).data_dir())?;
         // Other tests spare Apache's servers their syncs.
         let mut omitted = vec!["-Dzookeeper.forceSync=no"];
-        if self.has_default_jvm {
+        let mut program = Command::new(usual.get_program());
+        if self.has_fast_jvm && self.member(id).kind().release().is_some() {
             omitted.extend(JVM_OPTIONS);
+            program.args(FAST_JVM_OPTIONS);
         }
         let arguments = usual.get_args();
-        let mut program = Command::new(usual.get_program());
         program.args(arguments.filter(|argument| omitted.iter().all(|it| argument != it)));
         let mut command = self.network.command_on(id, &program);
         command.envs(self.environment.get(&id).cloned().unwrap_or_default());

@@ -78,7 +78,7 @@ impl Trial {
         if scenario.has_observer {
             cluster.make_observer(size)?;
         }
-        cluster.has_default_jvm = scenario.is_precise;
+        cluster.has_fast_jvm = scenario.is_precise;
         for id in cluster.ids() {
             let variables = disk_environment(cluster.member(id), preload);
             cluster.environment.insert(id, variables);

@@ -230,13 +230,14 @@ impl Server {
         let mut command = Command::new(&self.program);
         match self.kind {
             // The heap has the JVM's default size, a quarter of the memory, unless there are more
-            // than three. The collector is always G1, whatever the size of the machine.
+            // than three.
             Kind::Apache => command
                 .arg(format!(
                     "-XX:MaxRAMPercentage={}",
                     75 / self.cluster.size().max(3)
                 ))
-                .args(["-XX:+UseG1GC", "-cp"])
+                .args(apache::FAST_JVM_OPTIONS)
+                .arg("-cp")
                 .arg(apache::class_path_of(apache::NEWEST)?)
                 .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
                 .arg(member.config_file()),
