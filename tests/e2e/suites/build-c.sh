@@ -20,7 +20,9 @@ cd source/zookeeper-client/zookeeper-client-c
 mkdir generated
 (cd generated && java org.apache.jute.compiler.generated.Rcc -l c ../../../zookeeper-jute/src/main/resources/zookeeper.jute)
 autoreconf --install --force
-./configure --disable-dependency-tracking
-# Version 3.8.0 calls a function that OpenSSL 3 lacks, and relies on headers that GCC 12 no longer includes.
+# Its probes are in K&R C. If the compiler rejects them, the tests of IPv6 are silently left out.
+./configure --disable-dependency-tracking CFLAGS=-fpermissive
+# Version 3.8.0 calls a function that OpenSSL 3 lacks, and relies on headers that GCC no longer includes.
+# It's written in C++11, and other people's code keeps its standard.
 make zktest-mt CFLAGS="-O0 -w -D_GNU_SOURCE '-DFIPS_mode()=0'" \
   CXXFLAGS='-O0 -w -std=c++11 -DENABLE_XML_OUTPUT -include ctime -include unistd.h'
