@@ -6,7 +6,7 @@
 # The last FROM line repeats this default, or else buildah 1.28 would skip the stage that it names.
 ARG VARIANT=full
 
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo xtask release --image-files

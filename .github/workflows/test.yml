@@ -22,32 +22,32 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+      - uses: dtolnay/rust-toolchain@d915a31d3cb64096b97269d1c7dd6373c82e7d31 # v1
         with:
-          toolchain: 1.95.0
+          toolchain: 1.100.1
           components: clippy, rustfmt
+      # For the toolchains that are newer than the system's.
+      - uses: mamba-org/setup-micromamba@f457c30a868e4760d3a6fcea5f25dc655b8edf39 # v3.2.1
       - if: runner.os == 'Linux'
         run: sudo env "PATH=$PATH" "HOME=$HOME" CI=true bash .ci/run
       # Most other steps need Linux.
       - if: runner.os != 'Linux'
-        run: cargo xtask ci
+        run: eval "$(cargo xtask ci --missing)" && cargo xtask ci
 
   client:
     strategy:
       matrix:
-        include:
-          - { rust: 1.85.0, features: driver }
-          - { rust: 1.89.0, features: "dns-srv,sasl,tls" }
+        features: [driver, "dns-srv,sasl,tls"]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@e97e2d8cc328f1b50210efc529dca0028893a2d9 # v1
+      - uses: dtolnay/rust-toolchain@d915a31d3cb64096b97269d1c7dd6373c82e7d31 # v1
         with:
-          toolchain: ${{ matrix.rust }}
+          toolchain: 1.100.1
       - run: cargo check --package roo-client --features ${{ matrix.features }}

@@ -5,7 +5,7 @@
 //! | `cargo xtask ci` | the steps for every submission; `.ci/run` calls this |
 //! | `cargo xtask ci --all` | the nightly run: every step, at full size and with all features |
 //! | `cargo xtask ci [--all] STEP ...` | these steps |
-//! | `cargo xtask ci [--all] --missing` | nothing; it lists the Debian packages that the steps lack |
+//! | `cargo xtask ci [--all] --missing` | nothing; it prints the commands that install what the steps lack |
 //!
 //! [`steps`] lists the steps, and [`runner`] runs them side by side. [`release_check`] runs them,
 //! and some more, with the program of a release.
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let mut steps = choose(&names, tier)?;
     let missing = missing_tools(&steps);
     if has_flag("--missing") {
-        println!("{}", tools::debian_packages(&missing));
+        println!("{}", tools::install_commands(&missing).join("\n"));
         return Ok(());
     }
     let left_out = left_out(&steps, &missing);
@@ -135,7 +135,7 @@ fn left_out(steps: &[&Step], missing: &[&'static Tool]) -> String {
         return lines;
     }
     format!(
-        "Left out, because a program is missing:\n{lines}To run everything, install them:\n{}\n",
+        "Left out, because a program is missing:\n{lines}To run everything, install them. On Debian:\n{}\n",
         tools::how_to_install(missing)
     )
 }
@@ -154,21 +154,26 @@ pub(crate) fn step(arguments: &[String]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::{CLIPPY, GO};
+    use crate::tools::{CLIPPY, CURL, GO};
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "most steps need Linux")]
     fn missing_programs_are_listed_with_the_steps_that_need_them() {
         let steps = ["lints", "book", "clients"].map(|name| find(name).unwrap());
-        let text = left_out(&steps, &[&CLIPPY, &GO]);
+        let text = left_out(&steps, &[&CLIPPY, &GO, &CURL]);
         assert_eq!(
             text,
             "Left out, because a program is missing:\n  \
              clippy                 lints\n  \
-             Go                     parts of book, parts of clients\n\
-             To run everything, install them:\n  \
+             Go 1.27                parts of book, parts of clients\n  \
+             curl                   parts of book\n\
+             To run everything, install them. On Debian:\n  \
              rustup component add clippy\n  \
-             apt-get install --no-install-recommends golang-go    (on Debian)\n\n"
+             apt-get update -qq\n  \
+             apt-get install --yes -qq --no-install-recommends curl\n  \
+             mkdir -p ~/.rookeeper-tools/conda-meta\n  \
+             micromamba install --yes --quiet --prefix ~/.rookeeper-tools --channel conda-forge go-nocgo=1.27\n  \
+             PATH=~/.rookeeper-tools/bin:$PATH\n\n"
         );
         assert_eq!(left_out(&steps, &[]), "");
     }

@@ -9,19 +9,24 @@ use anyhow::Result;
 use crate::release::text;
 use crate::{root, run};
 
+/// Where conda-forge's programs go. `.ci/run` and the workflow for releases put its `bin` first in `PATH`.
+const CONDA_PREFIX: &str = "~/.rookeeper-tools";
+
 /// A program and how to install it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Tool {
     pub(crate) name: &'static str,
     /// A command that only succeeds if the program is installed.
     check: &'static [&'static str],
-    /// Debian packages, or another command that installs it.
     source: Source,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     Debian(&'static str),
+    /// For programs that Debian lacks, or only has in an older version than we require.
+    CondaForge(&'static str),
+    /// A command.
     Other(&'static str),
 }
 
@@ -36,29 +41,29 @@ pub(crate) static CLIPPY: Tool = Tool {
     source: Source::Other("rustup component add clippy"),
 };
 pub(crate) static JAVA: Tool = Tool {
-    name: "Java",
-    check: &["javac", "-version"],
-    source: Source::Debian("default-jdk-headless"),
+    name: "Java 25",
+    check: &["sh", "-c", AT_LEAST, "sh", "25", "javac --version"],
+    source: Source::CondaForge("openjdk=25"),
 };
 pub(crate) static MAVEN: Tool = Tool {
-    name: "Maven",
-    check: &["mvn", "--version"],
-    source: Source::Debian("maven"),
+    name: "Maven 3.10",
+    check: &["sh", "-c", AT_LEAST, "sh", "3.10", "mvn --version --quiet"],
+    source: Source::CondaForge("maven=3.10"),
 };
 pub(crate) static PYTHON: Tool = Tool {
-    name: "Python 3",
-    check: &["python3", "-c", "import ensurepip, venv"],
-    source: Source::Debian("python3-venv"),
+    name: "Python 3.15",
+    check: &["sh", "-c", AT_LEAST, "sh", "3.15", "python3 --version"],
+    source: Source::CondaForge("python=3.15"),
 };
 pub(crate) static GO: Tool = Tool {
-    name: "Go",
-    check: &["go", "version"],
-    source: Source::Debian("golang-go"),
+    name: "Go 1.27",
+    check: &["sh", "-c", AT_LEAST, "sh", "1.27", "go version"],
+    source: Source::CondaForge("go-nocgo=1.27"),
 };
 pub(crate) static NODE: Tool = Tool {
-    name: "Node.js",
-    check: &["npm", "--version"],
-    source: Source::Debian("nodejs npm"),
+    name: "Node.js 26",
+    check: &["sh", "-c", AT_LEAST, "sh", "26", "node --version"],
+    source: Source::CondaForge("nodejs=26"),
 };
 pub(crate) static CHROMIUM: Tool = Tool {
     name: "Chromium",
@@ -125,32 +130,30 @@ pub(crate) static PROMETHEUS: Tool = Tool {
 pub(crate) static KERBEROS: Tool = Tool {
     name: "Kerberos",
     check: &[
-        "/usr/bin/python3",
-        "-c",
-        "import kerberos, os; [os.stat(f'/usr/{p}') for p in ('sbin/krb5kdc', 'sbin/kadmin.local', 'bin/kinit')]",
+        "ls",
+        "/usr/sbin/krb5kdc",
+        "/usr/sbin/kadmin.local",
+        "/usr/bin/kinit",
+        "/usr/bin/krb5-config",
     ],
-    source: Source::Debian("krb5-kdc krb5-admin-server krb5-user python3-kerberos"),
+    source: Source::Debian("krb5-kdc krb5-admin-server krb5-user libkrb5-dev"),
 };
 pub(crate) static MINIO: Tool = Tool {
     name: "MinIO",
     check: &["minio", "--version"],
-    source: Source::Other(
-        "micromamba create -p ~/minio -c conda-forge minio-server && PATH=$PATH:~/minio/bin",
-    ),
+    source: Source::CondaForge("minio-server"),
 };
 pub(crate) static HELM: Tool = Tool {
     name: "Helm",
     check: &["helm", "version"],
-    source: Source::Other(
-        "micromamba create -p ~/helm -c conda-forge kubernetes-helm && PATH=$PATH:~/helm/bin",
-    ),
+    source: Source::CondaForge("kubernetes-helm"),
 };
 /// A program rather than a dependency, because it would add about a hundred crates and a licence
 /// that the product doesn't accept.
 pub(crate) static MDBOOK: Tool = Tool {
     name: "mdBook",
     check: &["mdbook", "--version"],
-    source: Source::Other("cargo install --locked mdbook"),
+    source: Source::CondaForge("mdbook=0.5"),
 };
 pub(crate) static PACKAGING: Tool = Tool {
     name: "Debian's packaging (as root)",
@@ -193,9 +196,7 @@ pub(crate) static CONTAINERS: Tool = Tool {
 pub(crate) static ACTIONLINT: Tool = Tool {
     name: "actionlint",
     check: &["actionlint", "-version"],
-    source: Source::Other(
-        "micromamba create -p ~/actionlint -c conda-forge actionlint && PATH=$PATH:~/actionlint/bin",
-    ),
+    source: Source::CondaForge("actionlint"),
 };
 /// `CROSS_RUSTC` names another compiler that has them.
 pub(crate) static CROSS_LIBRARIES: Tool = Tool {
@@ -225,6 +226,10 @@ pub(crate) static ARM_COMPILER: Tool = Tool {
     source: Source::Debian("gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user"),
 };
 
+/// A script that succeeds if the command in its second argument prints at least the version in the first.
+const AT_LEAST: &str = r#"found=$($2 | grep -Eo '[0-9][0-9.]*' | head -n 1)
+printf '%s\n' "$1" "$found" | sort --check --version-sort"#;
+
 /// A script that succeeds if Rust's standard library is installed for the targets in its arguments.
 const HAS_TARGETS: &str = r#"for target; do
     [ -d "$("${CROSS_RUSTC:-rustc}" --print target-libdir --target "$target")" ] || exit 1
@@ -246,46 +251,46 @@ impl Tool {
     }
 }
 
-/// Debian's packages for these tools, separated by spaces.
-pub(crate) fn debian_packages(tools: &[&Tool]) -> String {
-    let packages = tools.iter().filter_map(|tool| match tool.source {
-        Source::Debian(packages) => Some(packages),
-        Source::Other(_) => None,
-    });
-    packages.collect::<Vec<_>>().join(" ")
-}
-
-/// The commands that install these programs, one per line.
-pub(crate) fn how_to_install(tools: &[&Tool]) -> String {
-    let mut commands: Vec<String> = Vec::new();
+/// The shell commands that install these programs, on Debian and as root.
+pub(crate) fn install_commands(tools: &[&Tool]) -> Vec<String> {
+    let (mut debian, mut conda, mut commands) = (Vec::new(), Vec::new(), Vec::new());
     for tool in tools {
-        if let Source::Other(command) = tool.source {
-            commands.push(format!("  {command}\n"));
+        match tool.source {
+            Source::Debian(packages) => debian.push(packages),
+            Source::CondaForge(packages) => conda.push(packages),
+            Source::Other(command) => commands.push(command.to_owned()),
         }
     }
-    let packages = debian_packages(tools);
-    if !packages.is_empty() {
+    if !debian.is_empty() {
+        let packages = debian.join(" ");
+        commands.push("apt-get update -qq".to_owned());
         commands.push(format!(
-            "  apt-get install --no-install-recommends {packages}    (on Debian)\n"
+            "apt-get install --yes -qq --no-install-recommends {packages}"
         ));
     }
-    commands.concat()
+    if !conda.is_empty() {
+        let packages = conda.join(" ");
+        // With this directory, the prefix counts as an environment that exists.
+        commands.push(format!("mkdir -p {CONDA_PREFIX}/conda-meta"));
+        commands.push(format!(
+            "micromamba install --yes --quiet --prefix {CONDA_PREFIX} --channel conda-forge {packages}"
+        ));
+        commands.push(format!("PATH={CONDA_PREFIX}/bin:$PATH"));
+    }
+    commands
 }
 
-/// Installs these programs, on Debian and as root.
+/// The same for a message, one per line.
+pub(crate) fn how_to_install(tools: &[&Tool]) -> String {
+    let commands = install_commands(tools).into_iter();
+    commands.map(|command| format!("  {command}\n")).collect()
+}
+
+/// Runs these commands.
 pub(crate) fn install(tools: &[&Tool]) -> Result<()> {
-    let packages = debian_packages(tools);
-    if !packages.is_empty() {
-        let install = "apt-get update && apt-get install --yes --no-install-recommends";
-        let quiet = [("DEBIAN_FRONTEND", "noninteractive")];
-        run("sh", &["-c", &format!("{install} {packages}")], &quiet)?;
-    }
-    for tool in tools {
-        if let Source::Other(command) = tool.source {
-            run("sh", &["-c", command], &[])?;
-        }
-    }
-    Ok(())
+    let script = install_commands(tools).join("\n");
+    let quiet = [("DEBIAN_FRONTEND", "noninteractive")];
+    run("sh", &["-ec", &script], &quiet)
 }
 
 /// The path of a Python that has these packages. They're installed once, in `target/tools/NAME`.

@@ -367,15 +367,15 @@ pub(super) static STEPS: &[Step] = &[
 
 fn lints(tier: Tier) -> Result<()> {
     let targets = ["clippy", "--workspace", "--all-targets"];
-    let strict = ["--", "--deny", "warnings"];
     let left_out: &[&str] = tier.choose(&["--exclude=codegen"], &[]);
-    let call = [&targets, left_out, tier.features().arguments(), &strict].concat();
-    crate::run("cargo", &call, &[])
+    let call = [&targets, left_out, tier.features().arguments()].concat();
+    // Unlike Clippy's `--deny`, this includes Cargo's own warnings, which `cargo run` would show.
+    crate::run("cargo", &call, &[("CARGO_BUILD_WARNINGS", "deny")])
 }
 
 /// Checks the types in the web console's code, and its translations.
 fn javascript() -> Result<()> {
-    let tsc = npm_programs("typescript@5.9.3")?.join("tsc");
+    let tsc = npm_programs("typescript@7.1.2")?.join("tsc");
     crate::run(
         release::text(&tsc)?,
         &["--project", "crates/server/roo-http"],

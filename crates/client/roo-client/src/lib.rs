@@ -62,7 +62,7 @@
 //!
 //! # Features
 //!
-//! The crate needs Rust 1.85, and 1.89 with the features that are off by default.
+//! The crate needs Rust 1.100.
 //!
 //! | feature | default | what it does |
 //! |---|---|---|

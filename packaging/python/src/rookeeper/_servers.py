@@ -3,11 +3,9 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
+from typing import Self
 
 from ._process import Process
-
-_Self = TypeVar("_Self", bound="_Servers")
 
 
 @dataclass(frozen=True)
@@ -87,7 +85,7 @@ class _Servers:
         """
         self._process.close()
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
