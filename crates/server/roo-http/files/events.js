@@ -29,7 +29,7 @@ export function incidentList(app) {
   const log = new Loaded(app.render);
   const withTranslation = (event) => ({ ...event, translated: translate(event) });
   const load = () => log.load(async () => incidentsOf((await get('log')).events.map(withTranslation)));
-  const view = (isWanted = () => true) =>
+  const view = (isWanted = (_event) => true) =>
     loaded(log, load, (all) => {
       const shown = all.filter(({ events }) => events.some(isWanted));
       return shown.length === 0
