@@ -18,7 +18,7 @@ final class Json {
     static Map<?, ?> parseObject(String text) {
         try {
             Object value = new Json(text).value();
-            return value instanceof Map ? (Map<?, ?>) value : null;
+            return value instanceof Map<?, ?> object ? object : null;
         } catch (IndexOutOfBoundsException | IllegalArgumentException malformed) {
             return null;
         }
@@ -26,11 +26,11 @@ final class Json {
 
     /** Formats null, a number or a string. */
     static String format(Object value) {
-        if (!(value instanceof String)) {
+        if (!(value instanceof String string)) {
             return String.valueOf(value);
         }
         StringBuilder out = new StringBuilder("\"");
-        for (char c : ((String) value).toCharArray()) {
+        for (char c : string.toCharArray()) {
             boolean isPlain = c >= ' ' && c != '"' && c != '\\';
             out.append(isPlain ? String.valueOf(c) : String.format("\\u%04x", (int) c));
         }

@@ -5,16 +5,17 @@ import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
 import java.io.FileOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
-import java.math.BigInteger;
+import java.io.OutputStream;
 import java.net.URL;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.Paths;
 import java.nio.file.attribute.PosixFilePermission;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.security.DigestInputStream;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
+import java.util.HexFormat;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
@@ -22,7 +23,6 @@ import java.util.Set;
 /** Finds the program {@code roo}. */
 final class Program {
     private static final Set<PosixFilePermission> PRIVATE = PosixFilePermissions.fromString("rwx------");
-    private static final int BUFFER_BYTES = 64 * 1024;
     private static final String ADVICE =
             "Set the system property java.io.tmpdir to another directory, or ROOKEEPER_BIN to an installed roo";
 
@@ -41,7 +41,7 @@ final class Program {
             if (bundled == null) {
                 return "roo";
             }
-            extracted = extract(bundled, Paths.get(System.getProperty("java.io.tmpdir")));
+            extracted = extract(bundled, Path.of(System.getProperty("java.io.tmpdir")));
         }
         return extracted.toString();
     }
@@ -64,10 +64,7 @@ final class Program {
             Path part = Files.createTempFile(directory, "roo", ".part");
             try (InputStream content = bundled.openStream()) {
                 try (FileOutputStream copy = new FileOutputStream(part.toFile())) {
-                    byte[] buffer = new byte[BUFFER_BYTES];
-                    for (int count; (count = content.read(buffer)) >= 0; ) {
-                        copy.write(buffer, 0, count);
-                    }
+                    content.transferTo(copy);
                     // Otherwise, a crash of the machine could leave a damaged copy for good.
                     copy.getFD().sync();
                 }
@@ -112,11 +109,8 @@ final class Program {
     private static String hash(URL bundled) throws IOException {
         try (InputStream content = bundled.openStream()) {
             MessageDigest digest = MessageDigest.getInstance("SHA-256");
-            byte[] buffer = new byte[BUFFER_BYTES];
-            for (int count; (count = content.read(buffer)) >= 0; ) {
-                digest.update(buffer, 0, count);
-            }
-            return String.format("%064x", new BigInteger(1, digest.digest()));
+            new DigestInputStream(content, digest).transferTo(OutputStream.nullOutputStream());
+            return HexFormat.of().formatHex(digest.digest());
         } catch (NoSuchAlgorithmException error) {
             throw new IOException("cannot compute the hash of " + bundled, error);
         }

@@ -1,7 +1,6 @@
 package org.rookeeper.testing;
 
 import java.io.IOException;
-import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import org.junit.jupiter.api.extension.ExtensionContext;
@@ -25,7 +24,7 @@ public final class RooKeeperExtension implements ParameterResolver {
 
     /** Creates an extension with default settings, whose clusters have three servers. */
     public RooKeeperExtension() {
-        this(3, Collections.emptyMap());
+        this(3, Map.of());
     }
 
     private RooKeeperExtension(int clusterSize, Map<String, Object> settings) {
@@ -55,7 +54,7 @@ public final class RooKeeperExtension implements ParameterResolver {
     public Object resolveParameter(ParameterContext parameter, ExtensionContext context) {
         ExtensionContext.Store store = context.getStore(ExtensionContext.Namespace.create(this));
         Class<?> type = parameter.getParameter().getType();
-        return store.getOrComputeIfAbsent(type, key -> new Running(start(type), context), Running.class).servers;
+        return store.computeIfAbsent(type, _ -> new Running(start(type), context), Running.class).servers;
     }
 
     private TestingServers start(Class<?> type) {
@@ -68,17 +67,8 @@ public final class RooKeeperExtension implements ParameterResolver {
         }
     }
 
-    /** JUnit closes it with its context: through the first interface before 5.13, then the second. */
-    @SuppressWarnings("deprecation")
-    private static final class Running implements ExtensionContext.Store.CloseableResource, AutoCloseable {
-        final TestingServers servers;
-        private final ExtensionContext context;
-
-        Running(TestingServers servers, ExtensionContext context) {
-            this.servers = servers;
-            this.context = context;
-        }
-
+    /** JUnit closes it with its context. */
+    private record Running(TestingServers servers, ExtensionContext context) implements AutoCloseable {
         @Override
         public void close() throws IOException {
             servers.close();

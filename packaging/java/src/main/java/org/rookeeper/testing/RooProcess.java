@@ -5,7 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.io.BufferedReader;
 import java.io.Closeable;
 import java.io.IOException;
-import java.io.InputStreamReader;
 import java.io.InterruptedIOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -50,14 +49,12 @@ final class RooProcess implements Closeable {
         } finally {
             Files.delete(logPath);
         }
-        Thread reader = new Thread(this::read, "rookeeper");
-        reader.setDaemon(true);
-        reader.start();
+        Thread.ofPlatform().name("rookeeper").daemon().start(this::read);
         ready = receive("start " + program);
     }
 
     private void read() {
-        try (BufferedReader output = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8))) {
+        try (BufferedReader output = process.inputReader(UTF_8)) {
             for (String line = output.readLine(); line != null; line = output.readLine()) {
                 lines.add(Optional.of(line));
             }
@@ -130,7 +127,7 @@ final class RooProcess implements Closeable {
     }
 
     private boolean awaitExit() throws InterruptedException {
-        return process.waitFor(timeout.toMillis(), TimeUnit.MILLISECONDS);
+        return process.waitFor(timeout);
     }
 
     /** Kills the process if it still runs. The servers notice that, end, and remove their directory. */

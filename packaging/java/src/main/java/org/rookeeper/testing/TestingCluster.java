@@ -1,7 +1,6 @@
 package org.rookeeper.testing;
 
 import java.io.IOException;
-import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -13,7 +12,7 @@ import java.util.Optional;
 public final class TestingCluster extends TestingServers {
     /** Starts this many servers on free ports. */
     public TestingCluster(int size) throws IOException {
-        this(size, Collections.emptyMap());
+        this(size, Map.of());
     }
 
     /** Starts this many servers on free ports, with these keys of zoo.cfg. */

@@ -1,19 +1,18 @@
 package org.rookeeper.testing;
 
 import java.io.IOException;
-import java.util.Collections;
 import java.util.Map;
 
 /** A server on loopback, with a temporary directory. It runs when the constructor returns. */
 public final class TestingServer extends TestingServers {
     /** Starts a server on a free port. */
     public TestingServer() throws IOException {
-        this(Collections.emptyMap());
+        this(Map.of());
     }
 
     /** Starts a server on this port, or on a free one if it isn't positive. */
     public TestingServer(int port) throws IOException {
-        this(port, Collections.emptyMap());
+        this(port, Map.of());
     }
 
     /** Starts a server on a free port, with these keys of zoo.cfg. */

@@ -4,7 +4,6 @@ import java.io.Closeable;
 import java.io.File;
 import java.io.IOException;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
@@ -21,15 +20,12 @@ public abstract class TestingServers implements Closeable {
     final List<InstanceSpec> instances;
 
     TestingServers(Map<String, ?> settings, String... command) throws IOException {
-        List<String> arguments = new ArrayList<>(Arrays.asList(command));
+        List<String> arguments = new ArrayList<>(List.of(command));
         arguments.add("--temporary");
         settings.forEach((key, value) -> Collections.addAll(arguments, "-D", "zookeeper." + key + "=" + value));
         process = new RooProcess(Program.find(), arguments, RooProcess.TIMEOUT);
-        List<InstanceSpec> servers = new ArrayList<>();
-        for (Object server : (List<?>) process.ready.get("servers")) {
-            servers.add(new InstanceSpec((Map<?, ?>) server));
-        }
-        instances = Collections.unmodifiableList(servers);
+        List<?> servers = (List<?>) process.ready.get("servers");
+        instances = servers.stream().map(server -> new InstanceSpec((Map<?, ?>) server)).toList();
     }
 
     /** Returns the addresses for a client, separated by commas. */
