@@ -14,15 +14,15 @@ public class Main {
         builder.withUrl(server).withTimeout(10, TimeUnit.SECONDS).withUseDefaultCredsAndACLs(true);
         try (SolrZkClient client = builder.build()) {
             try {
-                if (!client.exists(PATH, true)) {
-                    client.makePath(PATH, new byte[0], CreateMode.PERSISTENT, true);
+                if (!client.exists(PATH)) {
+                    client.makePath(PATH, new byte[0], CreateMode.PERSISTENT);
                 }
-                client.getData(PATH, null, null, true);
+                client.getData(PATH, null, null);
             } catch (KeeperException.NoAuthException e) {
                 return "may not read";
             }
             try {
-                client.setData(PATH, new byte[0], true);
+                client.setData(PATH, new byte[0]);
             } catch (KeeperException.NoAuthException e) {
                 return "reads";
             }
@@ -31,6 +31,8 @@ public class Main {
     }
 
     public static void main(String[] args) throws Exception {
+        // In FIPS mode, the default, the client refuses the login of the JAAS file.
+        System.setProperty("zookeeper.fips-mode", "false");
         String classes = "org.apache.solr.common.cloud.";
         System.setProperty("zkACLProvider", classes + "DigestZkACLProvider");
         System.setProperty("zkCredentialsProvider", classes + "DigestZkCredentialsProvider");
