@@ -37,6 +37,9 @@ pub(crate) struct System {
     libraries: &'static [(&'static str, &'static str, &'static str)],
 }
 
+/// It must come first, because Maven takes SLF4J's version from the first library that names one.
+const LOGGER: (&str, &str, &str) = ("org.slf4j", "slf4j-reload4j", "2.0.20");
+
 const SYSTEMS: [System; 11] = [
     System {
         class: "Curator",
@@ -45,52 +48,65 @@ const SYSTEMS: [System; 11] = [
     System {
         class: "Kafka",
         libraries: &[
+            LOGGER,
+            // Later releases don't use ZooKeeper.
             ("org.apache.kafka", "kafka_2.13", "3.9.2"),
-            ("org.slf4j", "slf4j-reload4j", "1.7.36"),
         ],
     },
     System {
         class: "BookKeeper",
-        libraries: &[("org.apache.bookkeeper", "bookkeeper-server", "4.17.3")],
+        libraries: &[("org.apache.bookkeeper", "bookkeeper-server", "4.18.2")],
     },
     System {
         class: "Solr",
         libraries: &[
-            ("org.apache.solr", "solr-core", "9.10.1"),
-            ("org.apache.solr", "solr-test-framework", "9.10.1"),
+            ("org.apache.solr", "solr-core", "10.1.0"),
+            ("org.apache.solr", "solr-test-framework", "10.1.0"),
         ],
     },
     System {
         class: "HBase",
-        libraries: &[("org.apache.hbase", "hbase-server", "2.6.4-hadoop3")],
+        libraries: &[
+            // They replace HBase's own Hadoop, which calls a method that Java 25 doesn't support.
+            ("org.apache.hadoop", "hadoop-common", "3.5.0"),
+            ("org.apache.hadoop", "hadoop-client", "3.5.0"),
+            ("org.apache.hadoop", "hadoop-hdfs", "3.5.0"),
+            ("org.apache.hadoop", "hadoop-distcp", "3.5.0"),
+            // HBase 3.0 needs `hbase-protocol-shaded` of the same version, which isn't available.
+            ("org.apache.hbase", "hbase-server", "2.6.7"),
+        ],
     },
     System {
         class: "HDFS",
         libraries: &[
-            ("org.apache.hadoop", "hadoop-common", "3.4.3"),
-            ("org.apache.hadoop", "hadoop-hdfs", "3.4.3"),
-            ("org.apache.hadoop", "hadoop-hdfs-client", "3.4.3"),
+            ("org.apache.hadoop", "hadoop-common", "3.5.0"),
+            ("org.apache.hadoop", "hadoop-hdfs", "3.5.0"),
+            ("org.apache.hadoop", "hadoop-hdfs-client", "3.5.0"),
         ],
     },
     System {
         class: "Flink",
         libraries: &[
-            ("org.apache.flink", "flink-clients", "1.20.5"),
-            ("org.apache.flink", "flink-connector-files", "1.20.5"),
-            ("org.slf4j", "slf4j-reload4j", "1.7.36"),
+            LOGGER,
+            // Later releases of the connector aren't available.
+            ("org.apache.flink", "flink-clients", "2.3.0"),
+            ("org.apache.flink", "flink-connector-files", "2.3.0"),
         ],
     },
     System {
         class: "Dubbo",
         libraries: &[
-            ("org.apache.dubbo", "dubbo", "3.3.7"),
+            LOGGER,
+            ("org.apache.dubbo", "dubbo", "3.3.8"),
             ("org.apache.curator", "curator-x-discovery", "5.9.0"),
-            ("org.slf4j", "slf4j-reload4j", "1.7.36"),
         ],
     },
     System {
         class: "Pulsar",
-        libraries: &[("org.apache.pulsar", "pulsar-broker", "4.2.4")],
+        libraries: &[
+            ("org.apache.pulsar", "pulsar-broker", "5.0.2"),
+            ("org.apache.distributedlog", "distributedlog-core", "4.18.2"),
+        ],
     },
     // It comes from PyPI, and PostgreSQL from Debian.
     System {
@@ -114,9 +130,8 @@ const IS_ISOLATED: &str = "E2E_HAS_ONLY_LOOPBACK";
 /// Patroni's packages in PyPI.
 const PATRONI: [&str; 2] = ["patroni[zookeeper]==4.1.6", "psycopg2-binary==2.9.13"];
 
-/// Options for all processes in Java.
-const OPTIONS: &str = "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
-    -Dlog4j2.level=WARN -Dzookeeper.fips-mode=false";
+/// Options for all processes in Java, besides [`apache::JVM_OPTIONS`].
+const OPTIONS: &str = "-Xmx256m -Dlog4j2.level=WARN -Dzookeeper.fips-mode=false";
 
 const JAAS_FILE: &str = "jaas.conf";
 
@@ -186,16 +201,29 @@ fn check_isolated(system: &System) -> Result<()> {
 
 fn pom(system: &System) -> String {
     let pom = apache::pom(system.libraries);
-    let ("Pulsar", [(group, _, version)]) = (system.class, system.libraries) else {
+    if system.class != "Pulsar" {
         return pom;
-    };
-    // Its libraries only fit together in the versions that its parent project chooses.
-    let versions = format!(
-        "<dependencyManagement><dependencies><dependency><groupId>{group}</groupId>\
-         <artifactId>pulsar</artifactId><version>{version}</version><type>pom</type>\
-         <scope>import</scope></dependency></dependencies></dependencyManagement></project>"
+    }
+    // The broker also asks for the jar with DistributedLog's tests, which isn't available.
+    let exclusion = "<exclusions><exclusion><groupId>org.apache.distributedlog</groupId>\
+         <artifactId>*</artifactId></exclusion></exclusions></dependency>";
+    // Its libraries ask for different versions of these, which don't fit together. Take Pulsar's own.
+    let versions = [
+        ("com.fasterxml.jackson", "jackson-bom", "2.21.9"),
+        ("io.netty", "netty-bom", "4.2.22.Final"),
+    ];
+    let imports = versions.map(|(group, artifact, version)| {
+        format!(
+            "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
+             <version>{version}</version><type>pom</type><scope>import</scope></dependency>"
+        )
+    });
+    let end = format!(
+        "<dependencyManagement><dependencies>{}</dependencies></dependencyManagement></project>",
+        imports.concat()
     );
-    pom.replace("</project>", &versions)
+    pom.replacen("</dependency>", exclusion, 1)
+        .replace("</project>", &end)
 }
 
 /// The system with this class.
@@ -298,6 +326,7 @@ impl Trial {
         servers: &str,
         properties: &[&str],
     ) -> Result<Self> {
+        let options = format!("{} {OPTIONS}", apache::JVM_OPTIONS.join(" "));
         let mut command = program(system)?;
         command
             .arg(dir)
@@ -305,7 +334,7 @@ impl Trial {
             // The system's own processes inherit them.
             .env(
                 "JDK_JAVA_OPTIONS",
-                [&[OPTIONS], properties].concat().join(" -D"),
+                [&[options.as_str()], properties].concat().join(" -D"),
             )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

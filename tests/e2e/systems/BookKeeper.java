@@ -21,7 +21,8 @@ public class BookKeeper extends Trial {
     BookKeeperAdmin admin;
 
     void startBookie(int id) throws Exception {
-        bookies[id] = java("bookie" + id,
+        // Otherwise it takes the IPv6 address of the interface.
+        bookies[id] = java("bookie" + id, "-Djava.net.preferIPv4Stack=true",
             "org.apache.bookkeeper.server.Main", "--conf", settings.get(id));
     }
 

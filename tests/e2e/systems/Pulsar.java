@@ -22,7 +22,7 @@ public class Pulsar extends Trial {
 
     /** Starts a class with the options that Pulsar's scripts pass. */
     Process pulsar(String name, String... arguments) throws Exception {
-        List<String> all = new ArrayList<>(List.of("-XX:MaxDirectMemorySize=512m"));
+        List<String> all = new ArrayList<>(List.of("-XX:MaxDirectMemorySize=512m", "-Djava.net.preferIPv4Stack=true"));
         for (String part : List.of("java.io", "java.nio", "sun.net", "jdk.internal.misc")) {
             all.add("--add-opens=java.base/" + part + "=ALL-UNNAMED");
         }

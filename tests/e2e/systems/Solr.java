@@ -2,11 +2,11 @@ import java.nio.file.Files;
 import java.util.List;
 import java.util.Optional;
 import java.util.Properties;
-import org.apache.solr.client.solrj.SolrQuery;
 import org.apache.solr.client.solrj.SolrRequest;
 import org.apache.solr.client.solrj.impl.CloudSolrClient;
 import org.apache.solr.client.solrj.request.CollectionAdminRequest;
 import org.apache.solr.client.solrj.request.GenericSolrRequest;
+import org.apache.solr.client.solrj.request.SolrQuery;
 import org.apache.solr.common.SolrInputDocument;
 import org.apache.solr.embedded.JettyConfig;
 import org.apache.solr.embedded.JettySolrRunner;
@@ -26,14 +26,14 @@ public class Solr extends Trial {
     }
 
     void startNode(int id) throws Exception {
-        nodes[id] = java("node" + id, "-Dsolr.default.confdir=" + dir.resolve("conf"),
+        nodes[id] = java("node" + id, "-Dsolr.configset.default.confdir=" + dir.resolve("conf"),
             "Solr$Node", dir.resolve("home" + id).toString(), "" + ports[id]);
     }
 
     @Override void start() throws Exception {
         Files.createDirectories(dir.resolve("conf"));
         file("conf/solrconfig.xml",
-            "<config><luceneMatchVersion>9.12</luceneMatchVersion>",
+            "<config><luceneMatchVersion>10.4</luceneMatchVersion>",
             "<schemaFactory class='ClassicIndexSchemaFactory'/>",
             "<updateHandler class='solr.DirectUpdateHandler2'><updateLog/></updateHandler>",
             "<requestHandler name='/select' class='solr.SearchHandler'/></config>");
@@ -50,7 +50,6 @@ public class Solr extends Trial {
                 "<solr><solrcloud><str name='host'>127.0.0.1</str>",
                 "<int name='hostPort'>" + ports[id] + "</int>",
                 "<str name='zkHost'>" + servers + "</str>",
-                "<str name='hostContext'>solr</str>",
                 "<int name='zkClientTimeout'>6000</int></solrcloud></solr>");
             startNode(id);
         }
