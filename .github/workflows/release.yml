@@ -92,6 +92,9 @@ jobs:
     needs: tag
     runs-on: macos-15
     timeout-minutes: 120
+    env:
+      # Maven would prefer the runner's older Java to the one in PATH.
+      JAVA_HOME: ""
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

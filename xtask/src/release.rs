@@ -129,10 +129,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     missing.retain(|tool| !tool.is_installed());
     if installs {
         tools::install(&missing)?;
-    } else {
-        let advice = tools::how_to_install(&missing);
-        ensure!(missing.is_empty(), "programs are missing; run:\n{advice}");
+        // Those from conda-forge only count once they're in `PATH`.
+        missing.retain(|tool| !tool.is_installed());
     }
+    let advice = tools::how_to_install(&missing);
+    ensure!(missing.is_empty(), "programs are missing; run:\n{advice}");
     let program = program.map_or_else(platform::build, Ok)?;
     let release = Release::new(&program, &out_dir())?;
     for (action, _) in actions {

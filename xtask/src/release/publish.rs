@@ -40,7 +40,7 @@ pub(super) fn registry() -> Option<String> {
 }
 
 fn pypi(dir: &Path) -> Result<()> {
-    let python = tools::python_with("twine", &["twine==7.0.0"])?;
+    let python = tools::python_with("twine-7.0.0", &["twine==7.0.0"])?;
     let wheels = wheels(dir)?;
     let mut call = vec![
         "-m",
