@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use parking_lot::MutexGuard;
 use roo_base::java_text::address_text;
 use roo_proto::acl::Id;
 use roo_proto::ids::{SessionId, Time};
@@ -107,11 +108,13 @@ impl ConnectionInfo {
         // Locked for one connection at a time, so that the thread can serve others in between.
         let locked = shared.clients.io.get(key.io)?.shared.lock();
         let client = locked.client(key)?;
-        Some(ConnectionDetails {
+        let details = ConnectionDetails {
             ids: Arc::clone(&client.ids),
             last_active: client.last_active,
             watches: locked.watches.count_of(WatcherId(key.slot)),
-        })
+        };
+        MutexGuard::unlock_fair(locked);
+        Some(details)
     }
 
     /// The client's address, formatted like Java's `InetSocketAddress.toString`.
