@@ -26,7 +26,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D:
 /// Parses a number with or without `0x`.
 #[must_use]
 pub fn parse(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
+    let digits = text.trim_prefix("0x");
     let number = u64::from_str_radix(digits, 16).ok()?;
     Some(number.cast_signed())
 }

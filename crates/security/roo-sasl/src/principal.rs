@@ -120,7 +120,7 @@ fn parse_pattern(text: &str) -> Result<(Pattern, &str), String> {
             to,
             is_global,
         });
-        rest = after.strip_prefix('g').unwrap_or(after);
+        rest = after.trim_prefix('g');
     }
     let pattern = Pattern {
         components,

@@ -66,7 +66,7 @@ fn host_in_common_name(parsed: &X509Certificate<'_>) -> Option<Host> {
         return Some(Host::Address(address));
     }
     let name = name.trim_end_matches('.');
-    DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).ok()?;
+    DnsName::try_from(name.trim_prefix("*.")).ok()?;
     Some(Host::Name(name.to_owned()))
 }
 

@@ -171,7 +171,7 @@ impl Authority {
         names: &[&str],
         validity: Validity,
     ) -> Result<IssuedCertificate, PkiError> {
-        let is_valid = |name: &str| is_host(name.strip_prefix("*.").unwrap_or(name));
+        let is_valid = |name: &str| is_host(name.trim_prefix("*."));
         // The first name becomes the subject, so it must not be read as a distinguished name.
         if let Some(name) = names.iter().find(|name| !is_valid(name)) {
             return Err(PkiError(format!(

@@ -45,6 +45,8 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
 /// The text of a file in UTF-16, as some editors and shells write it.
 #[must_use]
 pub fn from_utf16(bytes: &[u8]) -> Option<String> {
+    // `echo >>` appends a single byte.
+    let bytes = bytes.as_chunks::<2>().0.as_flattened();
     let text = match bytes {
         [0xFF, 0xFE, ..] | [1..=0x7F, 0, 1..=0x7F, 0, ..] => String::from_utf16le_lossy(bytes),
         [0xFE, 0xFF, ..] | [0, 1..=0x7F, 0, 1..=0x7F, ..] => String::from_utf16be_lossy(bytes),

@@ -121,7 +121,7 @@ impl FromRequest<()> for Call {
         Ok(Self {
             context,
             // A client may encode the slashes of the path, including the first.
-            path: format!("/{}", node.strip_prefix('/').unwrap_or(node)),
+            path: format!("/{}", node.trim_prefix('/')),
             query: Query::parse(head.uri.query()),
             headers: head.headers,
             body,
@@ -160,7 +160,7 @@ impl Call {
         if text == "*" {
             return Ok(Some(Condition::Any));
         }
-        let tag = text.strip_prefix("W/").unwrap_or(text).trim_matches('"');
+        let tag = text.trim_prefix("W/").trim_matches('"');
         let revision = tag.parse::<Revision>().map_err(|_| {
             let why = format!("{name} must be * or an ETag returned by the server");
             Problem::bad_request(&why)

@@ -334,9 +334,8 @@ impl RunningServer {
             .shared_settings
             .clone_from(&new.pki.shared_settings);
         reloaded.client_limits.clone_from(&new.client_limits);
-        let is_reloaded = |(name, _): &(String, String)| {
-            keys::reloads(name.strip_prefix("zookeeper.").unwrap_or(name))
-        };
+        let is_reloaded =
+            |(name, _): &(String, String)| keys::reloads(name.trim_prefix("zookeeper."));
         reloaded
             .properties
             .retain(|property| !is_reloaded(property));

@@ -51,7 +51,7 @@ impl Location {
             problem: format!("{problem}; {LOCATION_HINT}"),
         };
         let Some((scheme, rest)) = text.split_once("://") else {
-            let path = text.strip_prefix("file:").unwrap_or(text);
+            let path = text.trim_prefix("file:");
             let start = path.split('/').next().unwrap_or_default();
             return match path {
                 "" => Err(invalid("it's empty")),
@@ -151,7 +151,7 @@ impl Credentials {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let line = line.strip_prefix("export ").unwrap_or(line);
+            let line = line.trim_prefix("export ");
             let variable = line.split_once('=').map(|(name, value)| {
                 let value = value.trim().trim_matches(['"', '\'']);
                 (name.trim(), value)

@@ -165,7 +165,7 @@ fn split(text: &str) -> Vec<String> {
 
 /// The zxid's counter without the epoch, since a single server stays in one epoch.
 fn without_epoch(value: &str) -> String {
-    let digits = value.strip_prefix("0x").unwrap_or(value);
+    let digits = value.trim_prefix("0x");
     let zxid = u64::from_str_radix(digits, 16).unwrap_or(u64::MAX);
     format!("{:#x}", zxid & 0xFFFF_FFFF)
 }
@@ -207,10 +207,7 @@ pub(super) fn normalise(part: &str) -> String {
                 format!("{key} = {}", without_epoch(value))
             }
             Some((key @ "ephemeralOwner", value)) if value != "0x0" => format!("{key} = SESSION"),
-            _ => match line
-                .strip_prefix('[')
-                .and_then(|rest| rest.strip_suffix(']'))
-            {
+            _ => match line.strip_circumfix('[', ']') {
                 Some(names) => {
                     let mut names: Vec<&str> = names.split(", ").collect();
                     names.sort_unstable();

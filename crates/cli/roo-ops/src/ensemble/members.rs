@@ -83,7 +83,7 @@ struct Options {
 
 /// Validates `ID=SPEC`, which may begin with `server.`, and returns it without that prefix.
 fn server_line(text: &str) -> Result<String, String> {
-    let text = text.strip_prefix("server.").unwrap_or(text);
+    let text = text.trim_prefix("server.");
     let parts = text
         .split_once('=')
         .filter(|(id, _)| id.parse::<u64>().is_ok());

@@ -85,7 +85,7 @@ impl ServerOptions {
     fn keys(&self) -> impl Iterator<Item = &str> {
         self.define.iter().map(|define| {
             let (name, _) = define.split_once('=').unwrap_or((define, ""));
-            name.strip_prefix("zookeeper.").unwrap_or(name)
+            name.trim_prefix("zookeeper.")
         })
     }
 

@@ -102,7 +102,7 @@ impl Client {
                     pending.push(join(&quota_path, &name));
                     continue;
                 }
-                let limited_path = quota_path.strip_prefix(QUOTA).unwrap_or(&quota_path);
+                let limited_path = quota_path.trim_prefix(QUOTA);
                 let client_path = limited_path
                     .strip_prefix(self.chroot())
                     .unwrap_or(limited_path);
@@ -188,7 +188,7 @@ impl Client {
     ) -> Result<()> {
         let own_quota_path = quota_node(server_path);
         let conflict_error = |quota_path: &str| -> Error {
-            let quota_path = quota_path.strip_prefix(QUOTA).unwrap_or(quota_path);
+            let quota_path = quota_path.trim_prefix(QUOTA);
             let why = format!("{quota_path} already has a quota; delete it first");
             self.call_error(call_info, ErrorKind::BadArguments(why))
         };

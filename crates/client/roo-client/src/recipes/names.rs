@@ -104,7 +104,7 @@ pub(super) fn parse_name(name: &str) -> Option<ContenderName> {
     // Only search for markers that directly precede the number, which may have a sign. This quickly
     // rejects unrelated sequential nodes.
     let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
-    let unsigned = stem.strip_suffix(['-', '+']).unwrap_or(stem);
+    let unsigned = stem.trim_suffix(['-', '+']);
     let precedes_number = |marker: &str| stem.ends_with(marker) || unsigned.ends_with(marker);
     let mut markers = MARKERS
         .iter()

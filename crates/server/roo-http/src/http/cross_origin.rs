@@ -146,9 +146,7 @@ fn without_port(host: &str) -> &str {
 }
 
 fn is_ip_or_local_name(name: &str) -> bool {
-    let address = name
-        .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'));
+    let address = name.strip_circumfix('[', ']');
     let matches_name = |local: &str| name.eq_ignore_ascii_case(local);
     // Browsers connect to the local machine for 0.0.0.0 and for an IPv4-mapped loopback address, but omit
     // `Sec-Fetch-Site`.

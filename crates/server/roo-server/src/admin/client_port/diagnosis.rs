@@ -43,7 +43,7 @@ impl Admin {
         let config = Arc::clone(&shared.config.lock());
         let settings = config.properties.iter();
         let settings = settings.map(|(name, value)| {
-            let name = name.strip_prefix("zookeeper.").unwrap_or(name);
+            let name = name.trim_prefix("zookeeper.");
             (name.to_owned(), value.clone())
         });
         let open_files = roo_os::process::open_files();

@@ -34,11 +34,8 @@ impl Rate {
         } else {
             u64::MAX
         };
-        let charged = |until: u64| Some(until.max(now).saturating_add(cost).min(latest).max(until));
-        // The update can't fail, because the closure always returns `Some`.
-        let _ = self
-            .0
-            .try_update(Ordering::Relaxed, Ordering::Relaxed, charged);
+        let charged = |until: u64| until.max(now).saturating_add(cost).min(latest).max(until);
+        self.0.update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
 
     /// Forgets everything that was charged.
