@@ -110,6 +110,11 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
                  use other credentials (--user, --cert, --auth, or addauth in the shell)"
             )
         }
+        ErrorKind::BadArguments(why)
+            if error.operation() == "delete" && path == "/" && error.chroot().is_some() =>
+        {
+            format!("cannot delete /: {why}")
+        }
         // Other invalid paths are refused before the request is sent.
         ErrorKind::BadArguments(_) if error.operation() == "delete" => {
             format!("cannot delete {path}: this node is reserved for the server")

@@ -317,10 +317,10 @@ async fn trees(cases: &Cases, one: &str, root: &Client) -> Result<()> {
     cases.check("quota", good);
     client.delete_quota("/a").await?;
     cases.check("no quota", client.quota("/a").await?.is_none());
-    cases.check("delete all", client.delete_all("/").await? == 4);
+    cases.check("delete all", client.delete_all("/").await? == 3);
     cases.check(
         "deleted all",
-        root.children("/tree").await?.names.is_empty(),
+        root.children("/tree/top").await?.names.is_empty(),
     );
     client.create_parents("/x").await?;
     client.create("/d", "", PLAIN).await?;

@@ -1,6 +1,7 @@
 //! The shell and its commands, as used by people and scripts.
 
 mod bad_input;
+mod chroot;
 mod commands;
 mod everyday;
 mod trees;

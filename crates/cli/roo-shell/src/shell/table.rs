@@ -288,7 +288,7 @@ pub(super) const SPECS: &[Spec] = &[
             flag("dry-run", "dry-run", "", "Only list the nodes"),
         ],
         about: "Delete a node and everything below it",
-        details: "Children are deleted before their parents. If it fails halfway, the error says how many nodes are gone, and the exit code is 5.",
+        details: "Children are deleted before their parents. The root is refused, also that of a chroot. If it fails halfway, the error says how many nodes are gone, and the exit code is 5.",
         examples: "  roo deleteall /app/old",
         ..DEFAULT_SPEC
     },

@@ -57,7 +57,7 @@ impl Client {
     /// Like [`Client::delete`], with `BadVersion` if the revision doesn't match; also `NoAuth`
     /// without permission to read the node.
     pub async fn delete_if(&self, path: &str, revision: Revision) -> Result<()> {
-        let (call_info, server_path) = self.prepare_call("delete", path)?;
+        let (call_info, server_path) = self.prepare_deletion("delete", path)?;
         let change = MultiOp::Delete {
             path: server_path.clone(),
             version: revision.version,

@@ -55,7 +55,7 @@ impl Client {
     /// long paths); `NoAuth` without permission to delete each of them. Nothing was deleted in
     /// these cases.
     pub async fn delete_at_once(&self, path: &str, max_nodes: u32) -> Result<()> {
-        let (call_info, server_path) = self.prepare_call("delete_at_once", path)?;
+        let (call_info, server_path) = self.prepare_deletion("delete_at_once", path)?;
         let request = Request::Keeper(KeeperOp::RemoveRecursive {
             path: server_path,
             limit: max_nodes,

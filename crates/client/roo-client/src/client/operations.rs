@@ -71,6 +71,22 @@ impl Client {
         Ok((call_info, server_path))
     }
 
+    /// Like [`Self::prepare_call`], for a deletion. Servers refuse to delete their own root, but don't
+    /// know that of a chroot.
+    pub(super) fn prepare_deletion<'a>(
+        &self,
+        operation: &'static str,
+        path: &'a str,
+    ) -> Result<(CallInfo<'a>, Cow<'a, str>)> {
+        let (call_info, server_path) = self.prepare_call(operation, path)?;
+        if path == "/" && server_path != "/" {
+            let why =
+                format!("the root of a chroot must stay; delete {server_path} without the chroot");
+            return Err(self.call_error(call_info, ErrorKind::BadArguments(why)));
+        }
+        Ok((call_info, server_path))
+    }
+
     pub(super) fn decode_error(&self, call_info: CallInfo<'_>, error: jute::DecodeError) -> Error {
         let kind = ErrorKind::Protocol(error.to_string());
         self.call_error(call_info, kind).with_sent(true)
@@ -146,9 +162,9 @@ impl Client {
     ///
     /// # Errors
     /// `NoNode`; `BadVersion`; `NotEmpty`; `NoAuth` without permission to delete children of the
-    /// parent.
+    /// parent; `BadArguments` for the root, also that of a chroot.
     pub async fn delete(&self, path: &str, version: impl Into<Version>) -> Result<()> {
-        let (call_info, server_path) = self.prepare_call("delete", path)?;
+        let (call_info, server_path) = self.prepare_deletion("delete", path)?;
         let request = Request::Delete {
             path: Some(server_path),
             version: version.into().wire(),

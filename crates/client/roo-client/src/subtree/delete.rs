@@ -18,8 +18,8 @@ const ROUNDS_MAX: usize = 16;
 impl Client {
     /// Deletes a node and everything below it, and returns the number of deleted nodes. It uses
     /// multis as large as a packet allows; each is atomic, but the whole operation isn't. Nodes
-    /// that others create in the meantime are deleted too. The root and `/zookeeper` are never
-    /// deleted.
+    /// that others create in the meantime are deleted too. The root, also that of a chroot, and
+    /// `/zookeeper` are never deleted.
     ///
     /// # Errors
     /// `NoNode` if the node doesn't exist; `NotEmpty` if others keep creating nodes below it;
@@ -32,7 +32,6 @@ impl Client {
 
 async fn delete_all(client: &Client, root: &str) -> Result<u64> {
     let client = &client.for_descendants(root)?;
-    let is_whole_tree = root == "/" && client.chroot().is_empty();
     let mut deleted = 0;
     for round in 0..ROUNDS_MAX {
         let mut deletions = Vec::new();
@@ -41,10 +40,9 @@ async fn delete_all(client: &Client, root: &str) -> Result<u64> {
             let Some(mut children) = none_if_missing(children)? else {
                 return Ok(Vec::new());
             };
-            if is_whole_tree && path == root {
-                children
-                    .names
-                    .retain(|name| ZOOKEEPER != format!("/{name}"));
+            if path == "/" {
+                let is_reserved = |name: &str| ZOOKEEPER == format!("{}/{name}", client.chroot());
+                children.names.retain(|name| !is_reserved(name));
             } else {
                 let version = Version::Any;
                 deletions.push((path.to_owned(), Change::Delete { version }));
@@ -53,7 +51,7 @@ async fn delete_all(client: &Client, root: &str) -> Result<u64> {
         })
         .await?;
         if deletions.is_empty() {
-            if round == 0 && !is_whole_tree {
+            if round == 0 && root != "/" {
                 return Err(Error::new(ErrorKind::NoNode, "delete").at(root));
             }
             return Ok(deleted);

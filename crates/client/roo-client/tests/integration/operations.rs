@@ -304,8 +304,25 @@ async fn paths_are_below_the_chroot() {
     ));
     assert!(client.config().await.is_ok());
     assert_eq!(client.chroot(), "/app/one");
-    assert_eq!(client.delete_all("/").await.unwrap(), 5);
-    assert_eq!(root.children("/app").await.unwrap().names, [""; 0]);
+}
+
+#[tokio::test]
+async fn the_root_of_a_chroot_is_never_deleted() {
+    let (_server, root) = setup().await;
+    let client = root.with_chroot("/app").unwrap();
+    client.create_parents("/zookeeper/a").await.unwrap();
+    let refused = client.delete_at_once("/", 10).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::BAD_ARGUMENTS);
+    assert_eq!(client.delete_all("/").await.unwrap(), 1);
+    assert_eq!(client.delete_all("/").await.unwrap(), 0);
+    let revision = Revision::of_data(&client.exists("/").await.unwrap().unwrap());
+    for refused in [
+        client.delete("/", Version::Any).await,
+        client.delete_if("/", revision).await,
+    ] {
+        assert_eq!(refused.unwrap_err().code(), ErrorCode::BAD_ARGUMENTS);
+    }
+    assert_eq!(root.exists("/app").await.unwrap().unwrap().num_children, 0);
 }
 
 #[tokio::test]

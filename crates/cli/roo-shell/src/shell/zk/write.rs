@@ -12,10 +12,10 @@ use roo_command::errors::{
 use roo_command::failure::{Exit, Failure, Result};
 use serde_json::json;
 
-use super::super::Shell;
 use super::super::explain;
 use super::super::format;
 use super::super::options::ParsedArguments;
+use super::super::{Parsing, Shell};
 use super::{acl, invalid_number};
 
 /// The maximum TTL in ms.
@@ -290,8 +290,10 @@ pub(super) async fn delete_all(shell: &mut Shell, args: ParsedArguments) -> Resu
     };
     check_path(path)?;
     let client = shell.client()?;
-    // The server would refuse the root too, but only after everything below it is gone.
-    if path == "/" && client.chroot().trim_end_matches('/').is_empty() {
+    // The server would refuse its own root too, but only after everything below it is gone. Scripts
+    // for zkCli.sh may rely on deleting their chroot.
+    let is_zkcli = matches!(shell.parsing, Parsing::Lenient);
+    if path == "/" && (!is_zkcli || client.chroot().is_empty()) {
         return Err(Failure::failed(format!(
             "deleteall {path}: this node cannot be deleted, so nothing was; name the nodes below it"
         )));
