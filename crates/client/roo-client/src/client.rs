@@ -34,7 +34,7 @@ mod multis;
 mod operations;
 mod pages;
 pub(crate) mod quotas;
-mod trees;
+pub(crate) mod trees;
 mod watching;
 
 pub use administration::AdminReply;

@@ -2,6 +2,7 @@
 
 pub use crate::client::detached;
 pub use crate::client::quotas::{format_quota, parse_quota};
+pub use crate::client::trees::with_parents;
 #[cfg(feature = "driver")]
 pub use crate::driver::exchange;
 pub use crate::event::{EventMemory, HeldEvent};

@@ -4,6 +4,7 @@ mod bad_input;
 mod chroot;
 mod commands;
 mod everyday;
+mod parents;
 mod trees;
 
 use std::io::Write;

@@ -253,7 +253,12 @@ pub(super) const SPECS: &[Spec] = &[
                 "Delete the node when it has no children and has not changed for this long",
             ),
             flag("base64", "base64", "", "The data is base64"),
-            flag("p", "parents", "", "Create missing parents"),
+            flag(
+                "p",
+                "parents",
+                "",
+                "Create missing parents, with the same ACL",
+            ),
             FILE,
         ],
         about: "Create a node",

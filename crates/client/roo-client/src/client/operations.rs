@@ -109,7 +109,7 @@ impl Client {
         self.create_node(path, data.as_ref(), &options).await
     }
 
-    async fn create_node(
+    pub(super) async fn create_node(
         &self,
         path: &str,
         data: &[u8],

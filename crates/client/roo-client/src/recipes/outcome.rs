@@ -85,7 +85,7 @@ pub(super) async fn ensure_directory(client: &Client, path: &str, acl: &[Acl]) -
     ensure_node(client, path, b"", options).await
 }
 
-/// Creates a node, with persistent ancestors, unless it exists.
+/// Creates a node, with persistent ancestors that have its ACL, unless it exists.
 pub(super) async fn ensure_node(
     client: &Client,
     path: &str,
@@ -98,7 +98,7 @@ pub(super) async fn ensure_node(
             Ok(_) => return Ok(()),
             Err(error) if has_kind(&error, &ErrorKind::NodeExists) => return Ok(()),
             Err(error) if has_kind(&error, &ErrorKind::NoNode) => {
-                client.create_parents(path).await?
+                Box::pin(client.create_parents_with_acl(path, &options.acl)).await?
             }
             Err(error) if is_connection_loss(&error) => {}
             Err(error) => return Err(error),

@@ -42,7 +42,8 @@ impl ContenderOptions {
         self
     }
 
-    /// The ACL of the nodes. Contenders must be able to read each other's nodes.
+    /// The ACL of the nodes, and of the parents that are created for them. Contenders must be able to
+    /// read each other's nodes.
     #[must_use]
     pub fn with_acl(mut self, acl: Vec<Acl>) -> Self {
         self.acl = acl;

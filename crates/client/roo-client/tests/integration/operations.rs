@@ -3,10 +3,13 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use roo_client::feed::Position;
+use roo_client::recipes::{ContenderOptions, Lock};
 use roo_client::{
     Acl, Client, CreateOptions, Error, ErrorCode, ErrorKind, Multi, MultiRead, NodeKind, OpResult,
     Options, Permissions, Quota, ReadResult, Revision, Version, acls,
 };
+use roo_proto::op_code;
+use roo_testkit::proxy::{Fault, Proxy};
 
 use crate::read_only::FakeServer;
 use crate::support::{Server, connect, create, put, setup};
@@ -271,6 +274,40 @@ async fn only_missing_parents_get_the_given_acl() {
     assert_eq!(client.acl("/a").await.unwrap().0, acls::open());
     for path in ["/a/b", "/a/b/c"] {
         assert_eq!(client.acl(path).await.unwrap().0, acl);
+    }
+}
+
+#[tokio::test]
+async fn parents_get_an_acl_that_forbids_children_despite_lost_connections() {
+    let server = Server::start();
+    let proxy = Proxy::start_for_clients(server.address).unwrap();
+    let client = connect(&proxy.address.to_string(), Options::default()).await;
+    for (top, fault) in [("/a", Fault::DropReply), ("/b", Fault::DropRequest)] {
+        // The first create finds out that the session has no login.
+        for op in [op_code::CREATE2, op_code::SET_ACL] {
+            let mut count = 0;
+            let lost = if op == op_code::CREATE2 { 2 } else { 1 };
+            proxy.inject_by(move |sent| {
+                count += usize::from(sent == op);
+                (sent == op && count == lost).then_some(fault)
+            });
+            let (path, acl) = (format!("{top}{op}/child"), acls::read_only());
+            client.create_parents_with_acl(&path, &acl).await.unwrap();
+            assert_eq!(client.acl(&format!("{top}{op}")).await.unwrap().0, acl);
+        }
+    }
+    assert_eq!(proxy.dropped(), 4);
+}
+
+#[tokio::test]
+async fn the_parents_of_a_recipe_get_its_acl() {
+    let (_server, client) = setup().await;
+    let acl = vec![acls::ip("127.0.0.1")];
+    let options = ContenderOptions::default().with_acl(acl.clone());
+    let lock = Lock::with_options(&client, "/a/b/lock", options);
+    let _guard = lock.acquire().await.unwrap();
+    for path in ["/a", "/a/b", "/a/b/lock"] {
+        assert_eq!(client.acl(path).await.unwrap().0, acl, "{path}");
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use clap::Args;
 use futures_util::TryStreamExt;
-use roo_client::internals::{RestoreSupport, parse_quota};
+use roo_client::internals::{RestoreSupport, parse_quota, with_parents};
 use roo_client::subtree::{self, Atomicity, Change, ChangedParts, Entry, PartialWrite, Subtree};
 use roo_client::{Client, ErrorKind, Stat, acls};
 use roo_command::errors::{check_path, exit_after, node_failure, operation_failure};
@@ -26,7 +26,7 @@ use crate::shell::Shell;
 pub struct ImportArguments {
     /// File or directory written by `roo export`, or - for standard input
     source: String,
-    /// Node to import to; missing parents are created
+    /// Node to import to; missing parents are created with its ACL
     pub(super) path: String,
     /// Only show what would be done
     #[arg(long)]
@@ -73,15 +73,17 @@ pub(super) async fn run(shell: &mut Shell, arguments: &ImportArguments) -> Resul
     if arguments.dry_run {
         return print_dry_run(shell, &plan);
     }
-    let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-    if !parent.is_empty() {
-        let created = client.create_parents(path).await;
-        created.map_err(|error| operation_failure(&error, parent))?;
-    }
     let total = plan.changes.len();
     let progress = shell.running.begin(&shell.out, "importing", total);
     let (atomicity, report) = (Atomicity::split(usize::MAX), |count| progress.add(count));
-    let written = subtree::write(&client, &plan.changes, atomicity, report).await;
+    let write = subtree::write(&client, &plan.changes, atomicity, report);
+    let written = match plan.changes.first() {
+        Some((first, Change::Restore(top))) if first == path => {
+            let written = with_parents(&client, path, &top.acl, write).await;
+            written.map_err(node_failure)?
+        }
+        _ => write.await,
+    };
     drop(progress);
     written.map_err(|partial| failure(&partial, total))?;
     quotas::write(&client, &quotas).await?;

@@ -39,15 +39,13 @@ pub(super) async fn create(shell: &mut Shell, args: ParsedArguments) -> Result<(
         return Err(Failure::failed("Acl is not valid : null"));
     }
     let client = shell.client()?;
-    if args.has("p") {
-        let outcome = client.create_parents(path).await;
-        outcome.map_err(node_failure)?;
-    }
     let mut options = CreateOptions::new(kind, acl);
     options.no_data = data.is_none();
-    let result = client
-        .create(path, data.as_deref().unwrap_or_default(), options)
-        .await;
+    let data = data.unwrap_or_default();
+    let result = match args.has("p") {
+        true => client.create_with_parents(path, data, options).await,
+        false => client.create(path, data, options).await,
+    };
     let created = result.map_err(|error| {
         match error.kind() {
             ErrorKind::EphemeralOnLocalSession if shell.for_zkcli => shell
