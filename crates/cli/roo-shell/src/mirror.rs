@@ -3,13 +3,15 @@
 //! `plan` compares both sides with their contents at the last synchronisation, which `state`
 //! stores. `remote` reads and writes the subtree. `local` reads and writes the directory's files,
 //! and `dir` keeps symbolic links from escaping the directory. `sets` replaces all files of a
-//! directory at once, and `writers` finds those that aren't finished. `step` makes one comparison
-//! and the resulting changes, `follow` repeats that after every change, and `report` prints the
-//! results.
+//! directory at once, and `writers` finds those that aren't finished. `acls` and `modes` keep private
+//! files and nodes private. `step` makes one comparison and the resulting changes, `follow` repeats
+//! that after every change, and `report` prints the results.
 
+mod acls;
 mod dir;
 mod follow;
 mod local;
+mod modes;
 mod plan;
 mod remote;
 mod report;
@@ -47,6 +49,9 @@ enum Command {
     /// the old files or the new ones; more than 1 MiB of changes require --not-atomic.
     /// Waits for a program that is still writing a file to close it.
     ///
+    /// A file that other users can't read gets a node that only your login may use. Without a login,
+    /// it is refused unless you set --acl.
+    ///
     /// Does not overwrite what others have changed in the subtree since the last run: it lists the
     /// conflicts, changes nothing, and exits with 1. DIR/.roo-mirror.json remembers the last state.
     #[command(
@@ -70,6 +75,8 @@ Examples:
     /// With
     /// --plain, the files are ordinary ones and are replaced one after another.
     ///
+    /// A node that not everybody may read gets a file with the mode 0600, unless you set --mode.
+    ///
     /// Does not overwrite what was changed in the directory since the last run: it lists those
     /// files, and exits with 1. With --plain, a conflict also keeps the other files unchanged.
     #[command(
@@ -81,7 +88,8 @@ Examples:
   roo mirror pull /app/conf conf --plain  ordinary files, to edit and push back
   roo mirror pull /app/conf /etc/app --follow --exec 'systemctl reload app'
                                           again after every change
-  roo mirror pull /app/secrets /run/app --mode 0600 --follow"
+  roo mirror pull /app/secrets /run/app --mode 0640 --follow
+                                          let the group read private nodes, too"
     )]
     Pull(PullArguments),
 }
@@ -130,7 +138,8 @@ struct PushArguments {
     /// Allow several transactions, so that readers may see some files changed and others not
     #[arg(long)]
     not_atomic: bool,
-    /// ACL of new nodes, as SCHEME:ID:PERMISSIONS,... [default: world:anyone:cdrwa]
+    /// ACL of new nodes, as SCHEME:ID:PERMISSIONS,... [default: world:anyone:cdrwa, and auth::cdrwa
+    /// for private files]
     #[arg(long, value_name = "ACL", value_parser = parse_acl)]
     acl: Option<AclList>,
     #[command(flatten)]
@@ -148,7 +157,8 @@ struct PullArguments {
     /// Write ordinary files, one after another, instead of switching all at once through links
     #[arg(long)]
     plain: bool,
-    /// Permissions of the files, in octal [default: unchanged, and by umask for new files]
+    /// Permissions of the files, in octal [default: 0600 for private nodes; otherwise unchanged, and
+    /// by umask for new files]
     #[arg(long, value_name = "MODE", value_parser = parse_mode)]
     mode: Option<u32>,
     #[command(flatten)]
@@ -175,7 +185,10 @@ fn parse_mode(text: &str) -> Result<u32, String> {
 enum Direction {
     /// From the directory to the subtree. `in_parts` allows several transactions (`--not-atomic`),
     /// and `acl` is for new nodes.
-    Push { in_parts: bool, acl: Vec<Acl> },
+    Push {
+        in_parts: bool,
+        acl: Option<Vec<Acl>>,
+    },
     /// From the subtree to the directory. `is_plain` writes ordinary files instead of switching
     /// symbolic links (`--plain`), and `mode` sets their permissions.
     Pull { is_plain: bool, mode: Option<u32> },
@@ -197,7 +210,7 @@ pub fn run(arguments: MirrorArguments, global_options: &ConnectArguments) -> Res
         Command::Push(push) => Task {
             direction: Direction::Push {
                 in_parts: push.not_atomic,
-                acl: push.acl.map_or_else(roo_client::acls::open, |acl| acl.0),
+                acl: push.acl.map(|acl| acl.0),
             },
             dir: push.dir,
             path: push.path,

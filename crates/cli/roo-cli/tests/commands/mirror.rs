@@ -6,6 +6,7 @@ mod everyday;
 mod failing_leader;
 mod live;
 mod once;
+mod privacy;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -11,7 +11,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -19,6 +19,9 @@ use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use rustix::fs::{AtFlags, FileType, OFlags, RawMode, Stat};
+
+/// The permission of other users to read a file or list a directory.
+pub(super) const OTHERS_READ: u32 = 0o004;
 
 /// How often to read a file that keeps changing.
 const READ_ATTEMPTS_MAX: usize = 20;
@@ -32,6 +35,8 @@ pub(super) struct Dir {
     file: File,
     /// The directory's canonical path at the time when it was opened.
     path: PathBuf,
+    /// Whether other users can't enter it, or a directory through which it was opened.
+    is_closed: bool,
 }
 
 impl Dir {
@@ -39,7 +44,21 @@ impl Dir {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let path = fs::canonicalize(path)?;
         let file = options(OFlags::DIRECTORY).read(true).open(&path)?;
-        Ok(Self { file, path })
+        Self::new(file, path)
+    }
+
+    fn new(file: File, path: PathBuf) -> io::Result<Self> {
+        let is_closed = mode(&rustix::fs::fstat(&file)?) & 0o001 == 0;
+        Ok(Self {
+            file,
+            path,
+            is_closed,
+        })
+    }
+
+    /// Whether other users can't read the entry with this `stat`.
+    pub(super) fn is_private(&self, stat: &Stat) -> bool {
+        self.is_closed || mode(stat) & OTHERS_READ == 0
     }
 
     /// The path for messages.
@@ -77,6 +96,12 @@ impl Dir {
         Ok(openat(&self.file, name, flags, Mode::from_bits_truncate(mode))?.into())
     }
 
+    /// Changes the mode of a file or a directory, but not of a link's target.
+    pub(super) fn set_mode(&self, name: &Path, mode: u32) -> io::Result<()> {
+        let entry = self.open_entry(name.as_os_str(), OFlags::RDONLY)?;
+        entry.set_permissions(fs::Permissions::from_mode(mode))
+    }
+
     pub(super) fn rename(&self, from: &Path, to: &str) -> io::Result<()> {
         Ok(renameat(&self.file, from, &self.file, to)?)
     }
@@ -93,8 +118,9 @@ impl Dir {
     /// Opens a subdirectory, which must not be a link.
     pub(super) fn child(&self, name: impl AsRef<OsStr>) -> io::Result<Self> {
         let file = self.open_entry(name.as_ref(), OFlags::DIRECTORY)?;
-        let path = self.path.join(name.as_ref());
-        Ok(Self { file, path })
+        let mut child = Self::new(file, self.path.join(name.as_ref()))?;
+        child.is_closed |= self.is_closed;
+        Ok(child)
     }
 
     /// Follows the links in a relative path. Returns the directory and the name that they lead to, or
@@ -164,6 +190,7 @@ impl Dir {
         Ok(Self {
             file: self.file.try_clone()?,
             path: self.path.clone(),
+            is_closed: self.is_closed,
         })
     }
 }
@@ -178,6 +205,12 @@ pub(super) fn options(extra_flags: OFlags) -> OpenOptions {
 
 pub(super) const fn kind(stat: &Stat) -> FileType {
     FileType::from_raw_mode(stat.st_mode)
+}
+
+/// The permissions and the special bits.
+#[allow(clippy::useless_conversion)] // On macOS, a mode has 16 bits.
+pub(super) fn mode(stat: &Stat) -> u32 {
+    u32::from(stat.st_mode) & 0o7777
 }
 
 /// The error for a link that leaves the directory.

@@ -74,7 +74,7 @@ impl Follower<'_> {
         mut step: SyncStep<'_>,
     ) -> Result<std::convert::Infallible> {
         let mut subtree = step.watch().await?;
-        subtree.read().await?;
+        step.read(&mut subtree).await?;
         self.has_begun = true;
         let mut last_duration = Duration::ZERO;
         loop {

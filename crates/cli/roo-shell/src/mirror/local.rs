@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 
 use roo_command::failure::{Failure, Result};
 use roo_command::terminal::escape;
-use rustix::fs::{Mode, RawMode, Stat};
+use rustix::fs::{Mode, RawMode};
 
 use super::dir::{Dir, escape_error, kind};
-use super::plan::{Action, Files, Plan, is_ignored, join, parents};
+use super::modes::Modes;
+use super::plan::{Action, Files, Paths, Plan, is_ignored, join, parents};
 use super::state::PREFIX;
 
 /// Maximum depth of directories, because symbolic links may form a cycle.
@@ -31,6 +32,8 @@ pub(super) struct DirContents {
     pub files: Files,
     /// The metadata of each file, from before it was read.
     pub versions: BTreeMap<String, FileVersion>,
+    /// The files and directories that other users can't read.
+    pub private: Paths,
     /// Skipped files and the reasons, one line each.
     pub skipped: Vec<String>,
 }
@@ -55,7 +58,7 @@ pub(super) struct FileVersion {
     /// The time of the last write, in seconds and nanoseconds.
     pub modified: (i128, i128),
     pub size: u64,
-    /// Whether only its owner may read it.
+    /// Whether other users can't read it.
     pub is_private: bool,
 }
 
@@ -79,7 +82,7 @@ impl Scan<'_> {
         let mut pending = vec![String::new()];
         let mut visits = BTreeMap::<PathBuf, usize>::new();
         while let Some(dir) = pending.pop() {
-            let names = self.list(&dir, &mut visits);
+            let names = self.list(&dir, &mut visits, &mut found.private);
             for name in self.note_if_foreign(&dir, names, &mut found)? {
                 let relative = join(&dir, &name.to_string_lossy());
                 let scanned = self.scan_name(&dir, name, &mut found);
@@ -110,7 +113,12 @@ impl Scan<'_> {
     }
 
     /// The names in a directory. `visits` counts the paths by which each directory was reached.
-    fn list(&self, dir: &str, visits: &mut BTreeMap<PathBuf, usize>) -> Result<Vec<OsString>> {
+    fn list(
+        &self,
+        dir: &str,
+        visits: &mut BTreeMap<PathBuf, usize>,
+        private: &mut Paths,
+    ) -> Result<Vec<OsString>> {
         if parents(dir).count() >= DEPTH_MAX {
             return Err(Failure::failed(format!(
                 "{dir} is more than {DEPTH_MAX} directories deep; is there a link to a parent directory?"
@@ -125,6 +133,9 @@ impl Scan<'_> {
                 "{dir} is one of more than {PATHS_MAX} paths to the same directory; remove some \
                  links, or skip them with --ignore"
             )));
+        }
+        if opened.is_private(&opened.stat(".").map_err(read_error)?) {
+            private.insert(dir.to_owned());
         }
         opened.names().map_err(read_error)
     }
@@ -188,7 +199,11 @@ impl Scan<'_> {
                 inode: stat.st_ino,
                 modified: (stat.st_mtime.into(), stat.st_mtime_nsec.into()),
                 size: stat.st_size.cast_unsigned(),
-                is_private: stat.st_mode & 0o044 == 0,
+                is_private: dir.is_private(&stat),
+            };
+            match version.is_private {
+                true => found.private.insert(relative.to_owned()),
+                false => found.private.remove(relative),
             };
             found.versions.insert(relative.to_owned(), version);
         }
@@ -220,7 +235,7 @@ fn split(relative: &str) -> (&str, &str) {
 #[derive(Debug)]
 pub(super) struct FileWriter<'a> {
     pub dir: &'a Dir,
-    pub mode: Option<u32>,
+    pub modes: &'a Modes,
 }
 
 impl FileWriter<'_> {
@@ -241,7 +256,7 @@ impl FileWriter<'_> {
                 continue;
             };
             self.require_unchanged(relative, scanned)?;
-            write(self.dir, relative, data, self.mode)?;
+            (self.modes).write(self.dir, relative, data, &self.dir.path().join(relative))?;
         }
         Ok(())
     }
@@ -284,6 +299,14 @@ impl FileWriter<'_> {
     }
 }
 
+/// The permissions of a regular file of this user. Special bits such as setuid are left out, because
+/// the file that replaces it has other contents.
+pub(super) fn own_mode(path: &Path) -> Option<u32> {
+    let metadata = fs::symlink_metadata(path).ok()?;
+    let is_own = metadata.is_file() && metadata.uid() == rustix::process::geteuid().as_raw();
+    is_own.then(|| metadata.mode() & 0o777)
+}
+
 /// Writes a file under a temporary name, syncs it, and renames it. Creates missing directories.
 pub(super) fn write(root: &Dir, relative: &str, data: &[u8], mode: Option<u32>) -> Result<()> {
     let (parent, name) = split(relative);
@@ -292,18 +315,12 @@ pub(super) fn write(root: &Dir, relative: &str, data: &[u8], mode: Option<u32>) 
         dir.map_err(|error| io_failure("cannot create", &root.path().join(parent), &error))?;
     // No other mirror uses this name, since we hold the directory's lock.
     let temp_name = temp_file_name(name);
-    // Drop special bits such as setuid: the new file has other contents, and perhaps another owner.
-    let permissions = |stat: Stat| stat.st_mode & 0o777;
-    let current_user = rustix::process::geteuid().as_raw();
-    let own_file = dir.stat(name).ok();
-    let own_file = own_file.filter(|stat| kind(stat).is_file() && stat.st_uid == current_user);
     // On macOS, a mode has 16 bits.
     #[allow(clippy::useless_conversion)]
-    let mode = mode.map(|mode| RawMode::try_from(mode).unwrap_or(0));
-    let exact_mode = mode.or(own_file.map(permissions));
+    let exact_mode = mode.map(|mode| RawMode::try_from(mode).unwrap_or(0));
     // When replacing a link or another user's file, its mode is only an upper bound: the umask
     // still applies.
-    let create_mode = exact_mode.or_else(|| dir.stat_target(name).ok().map(permissions));
+    let create_mode = exact_mode.or_else(|| Some(dir.stat_target(name).ok()?.st_mode & 0o777));
     let replace = || -> io::Result<()> {
         none_if_missing(dir.remove_file(&temp_name))?;
         let mut file = dir.create(&temp_name, create_mode.unwrap_or(0o666))?;
@@ -444,7 +461,7 @@ pub(super) mod tests {
         let plan = compare(&source, &Files::new(), &Base::new(), Rules::default());
         let plain = FileWriter {
             dir: &open(&root).unwrap(),
-            mode: None,
+            modes: &Modes::default(),
         };
         let message = plain.apply(&plan, &source, &Files::new()).unwrap_err().text;
         assert!(message.contains("is outside of"), "{message}");
@@ -456,7 +473,7 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let plain = FileWriter {
             dir: &open(dir.path()).unwrap(),
-            mode: None,
+            modes: &Modes::default(),
         };
         fs::create_dir(dir.path().join("d")).unwrap();
         fs::write(dir.path().join("d/x"), "1").unwrap();
@@ -491,7 +508,10 @@ pub(super) mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o6750)).unwrap();
         symlink("program", dir.path().join("link")).unwrap();
         for name in ["link", "program"] {
-            write(&open(dir.path()).unwrap(), name, b"2", None).unwrap();
+            let (root, previous) = (open(dir.path()).unwrap(), dir.path().join(name));
+            Modes::default()
+                .write(&root, name, b"2", &previous)
+                .unwrap();
             let mode = fs::symlink_metadata(dir.path().join(name)).unwrap().mode();
             assert_eq!(mode & 0o7707, 0o700, "{name}");
         }

@@ -9,6 +9,9 @@ use sha2::{Digest, Sha256};
 /// Files by their relative path, with `/` as the separator.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
+/// Relative paths of files and directories. That of the top directory is empty.
+pub(super) type Paths = BTreeSet<String>;
+
 /// The digest of each file at the time when both sides were last equal.
 pub(super) type Base = BTreeMap<String, String>;
 
@@ -55,6 +58,12 @@ pub(super) enum Difference {
     Obstructed,
     /// The source's file is still being written.
     Unfinished,
+    /// The node is private, but the mode of its public copy can't be changed.
+    CannotRestrict,
+    /// The file is private, but its node is or would be public. The other files don't wait for it.
+    Private,
+    /// The same, for a change that the other files may depend on.
+    WouldPublish,
 }
 
 impl Difference {
@@ -62,7 +71,12 @@ impl Difference {
     pub(super) const fn is_conflict(self) -> bool {
         !matches!(
             self,
-            Self::ChangedInTarget | Self::Untracked | Self::Obstructed | Self::Unfinished
+            Self::ChangedInTarget
+                | Self::Untracked
+                | Self::Obstructed
+                | Self::Unfinished
+                | Self::CannotRestrict
+                | Self::Private
         )
     }
 }
@@ -83,6 +97,8 @@ pub(super) struct Plan {
     pub actions: BTreeMap<String, Action>,
     /// The differences to leave alone, and the reasons.
     pub differences: BTreeMap<String, Difference>,
+    /// What becomes private in the target, because it is in the source.
+    pub restricted: Paths,
     /// Files that are equal. With those in `actions`, they're the base for the next comparison.
     pub equal: BTreeSet<String>,
 }

@@ -2,12 +2,24 @@
 //! default in a single transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use roo_client::subtree::{self, Atomicity, Change, Follower, Nodes, PartialWrite};
-use roo_client::{Acl, Client, Error, ErrorKind, NodeKind};
+use roo_client::{Acl, Client, Error, ErrorKind, NodeKind, Permissions, Stat};
+use roo_command::errors::node_failure;
 use roo_command::failure::{Exit, Failure, Result};
 
-use super::plan::{Action, Files, Plan, is_ignored, parents};
+use super::plan::{Action, Files, Paths, Plan, is_ignored, parents};
+
+/// How many ACLs are read concurrently.
+const CONCURRENT_READS: usize = 128;
+
+/// How long a pull remembers ACLs. Without the change feed, nothing announces a new one.
+const ACL_LIFETIME: Duration = Duration::from_secs(30);
+
+/// How often to read the subtree again if nodes were replaced before their ACLs were read.
+const ACL_ROUNDS_MAX: usize = 20;
 
 /// A consistent state of the subtree. Nodes without children are files, those with children are
 /// directories.
@@ -22,6 +34,8 @@ pub(super) struct Tree {
     pub with_ignored_children: BTreeSet<String>,
     /// Directories with data, which cannot be stored in the local directory.
     pub with_data: Vec<String>,
+    /// The nodes that not everybody may read, after [`WatchedSubtree::read_with_acls`].
+    pub private: Paths,
 }
 
 impl Tree {
@@ -59,6 +73,41 @@ pub(super) struct WatchedSubtree<'a> {
     client: &'a Client,
     path: &'a str,
     follower: Follower,
+    /// Whether each node is public, with the creation zxid and the ACL version for which that holds.
+    is_public: BTreeMap<String, ((i64, i32), bool)>,
+    /// When `is_public` was last emptied.
+    acls_since: Instant,
+    has_login: Option<bool>,
+}
+
+/// Who may read a node.
+#[derive(Debug)]
+pub(super) enum Access {
+    /// The node doesn't exist.
+    Missing,
+    /// Only some clients, and perhaps not this one.
+    Private,
+    /// Everybody, by this ACL.
+    Public(Vec<Acl>, Stat),
+}
+
+/// Whether an ACL lets everybody read.
+pub(super) fn is_public(acl: &[Acl]) -> bool {
+    let anyone = Acl::open().id;
+    (acl.iter()).any(|it| it.id == anyone && it.perms & Permissions::READ.bits() != 0)
+}
+
+/// Reads the ACLs of the nodes at these paths below `top`.
+pub(super) async fn access(client: &Client, top: &str, paths: &[String]) -> Result<Vec<Access>> {
+    let reads = stream::iter(paths).map(async |relative| {
+        match client.acl(&absolute_path(top, relative)).await {
+            Ok((acl, stat)) if is_public(&acl) => Ok(Access::Public(acl, stat)),
+            Err(error) if *error.kind() == ErrorKind::NoNode => Ok(Access::Missing),
+            Err(error) if *error.kind() != ErrorKind::NoAuth => Err(Failure::from(error)),
+            _ => Ok(Access::Private),
+        }
+    });
+    reads.buffered(CONCURRENT_READS).try_collect().await
 }
 
 impl<'a> WatchedSubtree<'a> {
@@ -82,6 +131,9 @@ impl<'a> WatchedSubtree<'a> {
             client,
             path,
             follower,
+            is_public: BTreeMap::new(),
+            acls_since: Instant::now(),
+            has_login: None,
         })
     }
 
@@ -104,6 +156,93 @@ impl<'a> WatchedSubtree<'a> {
         Ok(Tree::new(self.path, follower.nodes(), follower.skipped()))
     }
 
+    /// Like [`Self::read`], and also finds out which nodes are private.
+    pub(super) async fn read_with_acls(&mut self) -> Result<Tree> {
+        if self.acls_since.elapsed() >= ACL_LIFETIME {
+            (self.is_public, self.acls_since) = (BTreeMap::new(), Instant::now());
+        }
+        let mut tree = self.read().await?;
+        for _ in 0..ACL_ROUNDS_MAX {
+            if self.update_acls().await? {
+                break;
+            }
+            tree = self.read().await?;
+        }
+        let is_public =
+            |path: &str, stat| self.is_public.get(path) == Some(&(acl_revision(stat), true));
+        let nodes = relative_stats(self.path, self.follower.nodes());
+        let private = nodes.filter(|(path, stat)| !is_public(path, stat));
+        tree.private = private.map(|(path, _)| path.to_owned()).collect();
+        Ok(tree)
+    }
+
+    /// Reads the ACLs that aren't known. Returns whether each one applies to the data that was read.
+    async fn update_acls(&mut self) -> Result<bool> {
+        let mut old = std::mem::take(&mut self.is_public);
+        let (mut paths, mut stats) = (Vec::new(), Vec::new());
+        for (path, stat) in relative_stats(self.path, self.follower.nodes()) {
+            match old.remove_entry(path) {
+                Some((path, known)) if known.0 == acl_revision(stat) => {
+                    self.is_public.insert(path, known);
+                }
+                _ => {
+                    paths.push(path.to_owned());
+                    stats.push(stat);
+                }
+            }
+        }
+        let (found, mut is_complete) = (self.access(&paths).await?, true);
+        for ((path, stat), access) in paths.into_iter().zip(stats).zip(found) {
+            let is_public = match access {
+                Access::Private => false,
+                Access::Public(_, now)
+                    if now.mzxid == stat.mzxid || acl_revision(&now) == acl_revision(stat) =>
+                {
+                    true
+                }
+                _ => {
+                    is_complete = false;
+                    continue;
+                }
+            };
+            self.is_public.insert(path, (acl_revision(stat), is_public));
+        }
+        Ok(is_complete)
+    }
+
+    /// Reads the ACLs of the nodes at these relative paths.
+    pub(super) async fn access(&self, paths: &[String]) -> Result<Vec<Access>> {
+        access(self.client, self.path, paths).await
+    }
+
+    /// Whether the session has an identity that the scheme `auth` stands for.
+    pub(super) async fn has_login(&mut self) -> Result<bool> {
+        let has_login = match self.has_login {
+            Some(known) => known,
+            None => match self.client.who_am_i().await {
+                // ZooKeeper 3.6 doesn't tell, but rejects that scheme without a login.
+                Err(error) if *error.kind() == ErrorKind::Unimplemented => true,
+                ids => (ids?.iter()).any(|it| !matches!(&*it.scheme, "ip" | "super")),
+            },
+        };
+        Ok(*self.has_login.insert(has_login))
+    }
+
+    /// Changes the ACLs of the nodes at these relative paths. Returns a conflict like [`Self::apply`].
+    pub(super) async fn set_acls(
+        &self,
+        changes: impl Iterator<Item = (&String, &Change)>,
+    ) -> Result<Option<Error>> {
+        let changes =
+            changes.map(|(path, change)| (absolute_path(self.path, path), change.clone()));
+        let (changes, atomicity) = (Vec::from_iter(changes), Atomicity::split(1));
+        match subtree::write(self.client, &changes, atomicity, |_| {}).await {
+            Ok(()) => Ok(None),
+            Err(partial) if partial.error.is_conflict() => Ok(Some(partial.error)),
+            Err(partial) => Err(node_failure(partial.error)),
+        }
+    }
+
     /// Makes the changes in one transaction or, with `in_parts`, in as many as necessary. If
     /// another client has changed the nodes since they were read, returns the server's error as
     /// `Ok(Some(_))`.
@@ -117,7 +256,7 @@ impl<'a> WatchedSubtree<'a> {
         tree: &Tree,
         in_parts: bool,
     ) -> Result<Option<Error>> {
-        let mut ops = self.create_top_changes(tree, changes.acl).await?;
+        let mut ops = self.create_top_changes(tree, &(changes.acl)("")).await?;
         ops.extend(changes.ops(self.path, tree));
         let atomicity = match in_parts {
             true => Atomicity::split(usize::MAX),
@@ -146,12 +285,6 @@ impl<'a> WatchedSubtree<'a> {
         }
     }
 
-    /// The ACL of the node at a relative path; empty if it can't be read.
-    pub(super) async fn acl(&self, relative: &str) -> Vec<Acl> {
-        let acl = self.client.acl(&absolute_path(self.path, relative)).await;
-        acl.map(|(acl, _)| acl).unwrap_or_default()
-    }
-
     /// Changes that create the missing parents of the top node, and the top node itself.
     async fn create_top_changes(&self, tree: &Tree, acl: &[Acl]) -> Result<Vec<(String, Change)>> {
         if tree.exists {
@@ -178,6 +311,15 @@ fn create(data: Option<&[u8]>, acl: &[Acl]) -> Change {
     }
 }
 
+/// What identifies the ACL of a node.
+const fn acl_revision(stat: &Stat) -> (i64, i32) {
+    (stat.czxid, stat.aversion)
+}
+
+fn relative_stats<'a>(top: &'a str, nodes: &'a Nodes) -> impl Iterator<Item = (&'a str, &'a Stat)> {
+    (nodes.iter()).filter_map(move |(path, node)| Some((relative_path(top, path)?, &node.stat)))
+}
+
 /// Returns `path` relative to `top`; `None` if it's outside of that subtree.
 fn relative_path<'p>(top: &str, path: &'p str) -> Option<&'p str> {
     match (top, path.strip_prefix(top)?) {
@@ -196,11 +338,11 @@ fn absolute_path(top: &str, relative: &str) -> String {
 }
 
 /// The changes to make.
-#[derive(Debug)]
 pub(super) struct Changes<'a> {
     pub plan: &'a Plan,
     pub source: &'a Files,
-    pub acl: &'a [Acl],
+    /// Returns the ACL for a new node at a relative path.
+    pub acl: &'a dyn Fn(&str) -> Vec<Acl>,
 }
 
 impl Changes<'_> {
@@ -242,10 +384,11 @@ impl Changes<'_> {
                     let ancestors: Vec<&str> = parents(relative).collect();
                     for dir in ancestors.into_iter().rev() {
                         if nodes.insert(dir) {
-                            ops.push((absolute_path(top, dir), create(None, self.acl)));
+                            ops.push((absolute_path(top, dir), create(None, &(self.acl)(dir))));
                         }
                     }
-                    ops.push((absolute_path(top, relative), create(Some(data), self.acl)));
+                    let create = create(Some(data), &(self.acl)(relative));
+                    ops.push((absolute_path(top, relative), create));
                     nodes.insert(relative);
                 }
                 Some(Action::Change) => {
@@ -291,7 +434,7 @@ mod tests {
         let changes = Changes {
             plan: &plan,
             source: &source,
-            acl: &[],
+            acl: &|_| Vec::new(),
         };
         let ops = changes.ops("/t", &tree).into_iter();
         ops.map(|(path, change)| match change {
@@ -308,7 +451,7 @@ mod tests {
         let node = |(path, data): (&str, &'static str)| {
             let node = roo_client::Node {
                 data: data.into(),
-                stat: roo_client::Stat::default(),
+                stat: Stat::default(),
                 no_data: false,
             };
             (path.to_owned(), node)

@@ -48,7 +48,8 @@ impl Report {
     ) -> Result<()> {
         let reported = (plan.differences.clone(), context.skipped.clone());
         let is_new = self.reported.as_ref() != Some(&reported);
-        let shows_actions = !plan.actions.is_empty() && (is_applied || self.is_dry_run);
+        let has_changes = !plan.actions.is_empty() || !plan.restricted.is_empty();
+        let shows_actions = has_changes && (is_applied || self.is_dry_run);
         if !is_new && !shows_actions {
             return Ok(());
         }
@@ -57,6 +58,9 @@ impl Report {
             return terminal::print_json(&self.to_json(plan, is_applied, &context));
         }
         if shows_actions {
+            for path in &plan.restricted {
+                print_line(&format!("restrict  {}", shown(path)))?;
+            }
             for (path, action) in &plan.actions {
                 let data = context.source.get(path);
                 let bytes = data.map(|data| format!("  {} bytes", data.len()));
@@ -77,7 +81,11 @@ impl Report {
                 let version = context.versions.get(path);
                 let version = version.map(|version| format!(" (node version {version})"));
                 let version = version.unwrap_or_default();
-                print_line(&format!("{name}  {path}  {}{version}", explain(*why)))?;
+                print_line(&format!(
+                    "{name}  {}  {}{version}",
+                    shown(path),
+                    explain(*why)
+                ))?;
             }
             for text in &context.skipped {
                 print_line(&format!("note  {text}"))?;
@@ -97,16 +105,19 @@ impl Report {
             let bytes = context.source.get(path).map(Vec::len);
             json!({ "action": action.name(), "path": path, "bytes": bytes })
         });
+        let restricted = plan.restricted.iter();
+        let restricted = restricted
+            .map(|path| json!({ "action": "restrict", "path": shown(path), "bytes": null }));
         let differences = plan.differences.iter().map(|(path, why)| {
             json!({
-                "path": path,
+                "path": shown(path),
                 "why": explain(*why),
                 "conflict": why.is_conflict(),
                 "version": context.versions.get(path),
             })
         });
         json!({
-            "changes": changes.collect::<Vec<_>>(),
+            "changes": restricted.chain(changes).collect::<Vec<_>>(),
             "done": is_applied && !self.is_dry_run,
             "differences": differences.collect::<Vec<_>>(),
             "notes": context.skipped,
@@ -114,6 +125,11 @@ impl Report {
             "equal": plan.differences.is_empty() && is_applied,
         })
     }
+}
+
+/// A relative path as the user sees it.
+const fn shown(path: &str) -> &str {
+    if path.is_empty() { "." } else { path }
 }
 
 /// Explains why a file is left alone.
@@ -126,6 +142,10 @@ const fn explain(why: Difference) -> &'static str {
         Difference::ChangedInTarget => "changed only in the target",
         Difference::Unfinished => "a program is still writing it",
         Difference::Obstructed => "a directory or link in the target is in the way; remove that",
+        Difference::CannotRestrict => "its node is private, but its mode cannot be changed",
+        Difference::Private | Difference::WouldPublish => {
+            "private, but everybody could read its node"
+        }
         Difference::Untracked => "only in the target, and never in the source",
     }
 }
@@ -133,6 +153,27 @@ const fn explain(why: Difference) -> &'static str {
 /// One line of advice about the differences.
 pub(super) fn advice(plan: &Plan, is_applied: bool) -> String {
     let number = count(plan.differences.len(), "file");
+    let first = |wanted| {
+        let found = plan.differences.iter().find(|(_, why)| **why == wanted);
+        found.map(|(path, _)| shown(path))
+    };
+    let (private, outcome) = match is_applied {
+        true => (Difference::Private, ""),
+        false => (Difference::WouldPublish, "nothing was changed: "),
+    };
+    if let Some(path) = first(private) {
+        return format!(
+            "{outcome}{path} is private, but everybody could read its node; to keep it private, log in \
+             or set --acl, and add --force if the node exists; to publish it, use --acl \
+             world:anyone:cdrwa; or skip it with --ignore"
+        );
+    }
+    if let Some(path) = first(Difference::CannotRestrict).filter(|_| is_applied) {
+        return format!(
+            "everybody can read {path} although its node is private, and its mode cannot be changed; \
+             run chmod as its owner"
+        );
+    }
     if let Some((path, why @ (Difference::Unfinished | Difference::Obstructed))) =
         plan.differences.iter().max_by_key(|(_, why)| **why)
         && is_applied

@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use roo_command::failure::{Failure, Result};
-use rustix::process::geteuid;
 
 use super::dir::Dir;
 use super::local::{self, io_failure};
+use super::modes::Modes;
 use super::plan::Files;
 use super::state::PREFIX;
 
@@ -54,6 +54,15 @@ pub(super) fn open_current(dir: &Path) -> Result<Dir> {
             link.display()
         ))
     })
+}
+
+/// Opens `dir` and each of its sets.
+pub(super) fn open_all(dir: &Path) -> Result<Vec<Dir>> {
+    let (top, names) = (local::open(dir)?, names(dir)?);
+    let sets = names.iter().filter(|name| set_number(name).is_some());
+    let mut all = Vec::from_iter(sets.filter_map(|name| top.child(name).ok()));
+    all.push(top);
+    Ok(all)
 }
 
 /// The visible entries of `dir` that aren't links of the mirror, such as the file with which
@@ -112,7 +121,7 @@ fn current_set_name(dir: &Path) -> Option<String> {
 ///
 /// # Errors
 /// If the set cannot be written. The old set remains the current one.
-pub(super) fn publish(dir: &Path, files: &Files, mode: Option<u32>) -> Result<()> {
+pub(super) fn publish(dir: &Path, files: &Files, modes: &Modes) -> Result<()> {
     // Delete what a killed mirror may have left, to free disk space.
     clean_up(dir)?;
     let previous = current_set_name(dir)
@@ -120,7 +129,7 @@ pub(super) fn publish(dir: &Path, files: &Files, mode: Option<u32>) -> Result<()
         .and_then(set_number)
         .unwrap_or(0);
     let set = format!("{SET_PREFIX}{}", previous.saturating_add(1));
-    let written = write_set(dir, &set, files, mode);
+    let written = write_set(dir, &set, files, modes);
     if written.is_err() {
         // Nobody uses this set yet, and it may have filled the disk.
         let _ = fs::remove_dir_all(dir.join(&set));
@@ -134,7 +143,7 @@ pub(super) fn publish(dir: &Path, files: &Files, mode: Option<u32>) -> Result<()
     clean_up(dir)
 }
 
-fn write_set(dir: &Path, name: &str, files: &Files, mode: Option<u32>) -> Result<()> {
+fn write_set(dir: &Path, name: &str, files: &Files, modes: &Modes) -> Result<()> {
     let (top, path) = (local::open(dir)?, dir.join(name));
     let set = fs::create_dir(&path).and_then(|()| top.child(name));
     let set = set.map_err(|error| io_failure("cannot create", &path, &error))?;
@@ -145,14 +154,7 @@ fn write_set(dir: &Path, name: &str, files: &Files, mode: Option<u32>) -> Result
                  case-sensitive file system"
             )));
         }
-        let previous = fs::symlink_metadata(dir.join(link_target(relative))).ok();
-        let own = previous.filter(|it| it.is_file() && it.uid() == geteuid().as_raw());
-        local::write(
-            &set,
-            relative,
-            data,
-            mode.or(own.map(|it| it.mode() & 0o777)),
-        )?;
+        modes.write(&set, relative, data, &dir.join(link_target(relative)))?;
     }
     Ok(())
 }
@@ -230,7 +232,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         // These are the same on every file system, as `a` and `A` are on a Mac.
         let same = files(&[("d/./a", "1"), ("d/a", "2")]);
-        let message = publish(dir.path(), &same, None).unwrap_err().text;
+        let message = publish(dir.path(), &same, &Modes::default())
+            .unwrap_err()
+            .text;
         assert!(
             message.contains("its name collides with another node's"),
             "{message}"
@@ -244,18 +248,23 @@ mod tests {
         publish(
             dir,
             &files(&[("a", "1"), ("d/b", "1"), ("gone", "1")]),
-            None,
+            &Modes::default(),
         )
         .unwrap();
         assert_eq!(fs::read_to_string(dir.join("d/b")).unwrap(), "1");
         let held = open_current(dir).unwrap().path().to_owned();
-        publish(dir, &files(&[("a", "2"), ("d/b", "2"), ("new", "2")]), None).unwrap();
+        publish(
+            dir,
+            &files(&[("a", "2"), ("d/b", "2"), ("new", "2")]),
+            &Modes::default(),
+        )
+        .unwrap();
         for name in ["a", "d/b", "new"] {
             assert_eq!(fs::read_to_string(dir.join(name)).unwrap(), "2");
         }
         assert!(fs::symlink_metadata(dir.join("gone")).is_err());
         assert_eq!(fs::read_to_string(held.join("a")).unwrap(), "1");
-        publish(dir, &files(&[("a", "3")]), None).unwrap();
+        publish(dir, &files(&[("a", "3")]), &Modes::default()).unwrap();
         assert!(!held.exists());
         assert_eq!(fs::read_to_string(dir.join("a")).unwrap(), "3");
     }
@@ -265,7 +274,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("mine"), "1").unwrap();
         fs::write(dir.path().join("a"), "mine").unwrap();
-        publish(dir.path(), &files(&[("a", "1"), ("b", "1")]), None).unwrap();
+        publish(
+            dir.path(),
+            &files(&[("a", "1"), ("b", "1")]),
+            &Modes::default(),
+        )
+        .unwrap();
         let read = |name| fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!(["mine", "a", "b"].map(read), ["1", "mine", "1"]);
         replace_foreign_file(dir.path(), "a", b"older").unwrap();

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dir::{Dir, options};
 use super::local;
-use super::plan::Base;
+use super::plan::{Base, Paths};
 
 /// The prefix of the mirror's own files: the state, the lock, and temporary files.
 pub(super) const PREFIX: &str = ".roo-mirror";
@@ -35,6 +35,10 @@ pub(super) struct State {
     /// the changes were made.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub intent: BTreeMap<String, Option<String>>,
+    /// The files and directories that other users could read at the last push, or that have become
+    /// private since then while their nodes haven't.
+    #[serde(default, skip_serializing_if = "Paths::is_empty")]
+    pub public: Paths,
     /// Whether `--exec` must still run successfully after the last change.
     #[serde(default)]
     pub exec_due: bool,
@@ -142,7 +146,7 @@ mod tests {
             subtree: "/a".into(),
             base: Base::from([("x".into(), "1".into()), ("y".into(), "1".into())]),
             intent: BTreeMap::from([("x".into(), Some("2".into())), ("y".into(), None)]),
-            exec_due: false,
+            ..State::default()
         };
         let done = state.effective_base(|path| (path == "x").then(|| "2".to_owned()));
         assert_eq!(done, Base::from([("x".into(), "2".into())]));

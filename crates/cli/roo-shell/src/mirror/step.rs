@@ -2,19 +2,21 @@
 //! updates whichever of them is the target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use roo_client::{Acl, Client, Error, Permissions};
-use roo_command::failure::{Failure, Result};
-use roo_command::terminal;
+use roo_client::{Client, Error};
+use roo_command::failure::{Exit, Failure, Result};
 
+use super::acls::Acls;
+use super::dir::Dir;
 use super::local::{self, DirContents, FileWriter, Scan};
+use super::modes::{Modes, SetMode};
 use super::plan::{
-    Action, Base, Difference, Files, Plan, Rules, compare, covers, digest, is_ignored, parents,
+    Action, Base, Difference, Files, Paths, Plan, Rules, compare, covers, digest, is_ignored,
+    parents,
 };
-use super::remote::{Changes, Tree, WatchedSubtree};
+use super::remote::{self, Access, Changes, Tree, WatchedSubtree};
 use super::report::{Context, Report, advice};
 use super::state::{Lock, State};
 use super::writers::Writers;
@@ -53,8 +55,6 @@ pub(super) struct Memory {
     missing_since: Option<Instant>,
     /// Whether `--exec` has failed since the last change.
     has_exec_failed: bool,
-    /// The private files that the user has been warned of.
-    warned: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -72,6 +72,13 @@ struct Sides {
     nodes: Files,
     local: Local,
     is_push: bool,
+}
+
+/// What is written, and with which permissions.
+enum Target {
+    Nodes { acls: Acls, in_parts: bool },
+    PlainFiles(Modes),
+    Set(Modes),
 }
 
 /// The directory as a program sees it.
@@ -100,7 +107,56 @@ impl<'a> SyncStep<'a> {
     }
 
     pub(super) async fn watch(&self) -> Result<WatchedSubtree<'a>> {
-        WatchedSubtree::watch(self.client, &self.task.path, &self.task.common.ignore).await
+        let (path, ignore) = (&self.task.path, &self.task.common.ignore);
+        let subtree = WatchedSubtree::watch(self.client, path, ignore).await;
+        self.restrict_if_refused(subtree).await
+    }
+
+    pub(super) async fn read(&self, subtree: &mut WatchedSubtree<'_>) -> Result<Tree> {
+        match self.task.direction {
+            Direction::Push { .. } => subtree.read().await,
+            Direction::Pull { .. } => {
+                self.restrict_if_refused(subtree.read_with_acls().await)
+                    .await
+            }
+        }
+    }
+
+    /// Returns `result`. If a pull has failed, new ACLs may have locked it out, so it first restricts the
+    /// copies of the nodes that are private now.
+    async fn restrict_if_refused<T>(&self, result: Result<T>) -> Result<T> {
+        let Task { dir, path, .. } = self.task;
+        if let Direction::Pull { mode, .. } = self.task.direction
+            && result.as_ref().is_err_and(|it| it.exit == Exit::Failed)
+            && let Ok(state) = State::load(dir, &self.subtree, self.task.common.force)
+        {
+            let files = state.base.keys().map(String::as_str);
+            let paths = files.flat_map(|it| parents(it).chain([it, ""]));
+            let paths = Vec::from_iter(Paths::from_iter(paths.map(str::to_owned)));
+            let found = remote::access(self.client, path, &paths).await?;
+            let private = paths
+                .into_iter()
+                .zip(found)
+                .filter(|(_, it)| matches!(it, Access::Private));
+            let modes = Modes {
+                explicit: mode,
+                private: private.map(|(path, _)| path).collect(),
+                mirrored: state.base,
+            };
+            self.restrict_files(&modes, &mut Plan::default())?;
+        }
+        result
+    }
+
+    fn restrict_files(&self, modes: &Modes, plan: &mut Plan) -> Result<()> {
+        let set_mode: SetMode = match self.task.common.dry_run {
+            true => |_, _, _| Ok(()),
+            false => Dir::set_mode,
+        };
+        if !modes.private.is_empty() && self.task.dir.is_dir() {
+            modes.restrict_all(&sets::open_all(&self.task.dir)?, set_mode, plan);
+        }
+        Ok(())
     }
 
     /// Runs a single step, as soon as the files are finished.
@@ -174,20 +230,31 @@ impl<'a> SyncStep<'a> {
         }
         let base = state.effective_base(|path| sides.target().get(path).map(|data| digest(data)));
         let mut plan = sides.compare(&base, common.delete, common.force);
+        let target = self
+            .protect(subtree, &mut plan, &sides, &base, &mut state.public)
+            .await?;
         let is_refused = self.is_refused(&plan);
         let outcome = |plan: &Plan| match plan.differences.is_empty() {
             true => Outcome::Equal,
             false => Outcome::Differs(advice(plan, !is_refused)),
         };
-        if sides.is_push && !is_refused {
-            if let Some(text) = self.leave_out_unfinished(&mut plan, &sides).await? {
-                return Ok(Ok(Outcome::Postponed(text)));
-            }
-            self.warn_of_private_files(subtree, &plan, &sides).await;
+        if sides.is_push
+            && !is_refused
+            && let Some(text) = self.leave_out_unfinished(&mut plan, &sides).await?
+        {
+            return Ok(Ok(Outcome::Postponed(text)));
         }
         if is_refused || common.dry_run {
             report.print_plan(&plan, false, sides.context())?;
             return Ok(Ok(outcome(&plan)));
+        }
+        // The ACLs come first, so that nobody reads new data through an old one.
+        if let Target::Nodes { acls, .. } = &target {
+            let changes = (acls.restrictions.iter()).filter(|it| plan.restricted.contains(it.0));
+            if let Some(conflict) = subtree.set_acls(changes).await? {
+                return Ok(Err(conflict));
+            }
+            state.public.retain(|it| !plan.restricted.contains(it));
         }
         if plan.actions.is_empty() {
             self.repair_links()?;
@@ -197,7 +264,7 @@ impl<'a> SyncStep<'a> {
             state.exec_due |= common.exec.is_some();
             self.memory.has_exec_failed = false;
             self.save_state(&state)?;
-            if let Some(conflict) = self.apply(subtree, &plan, &sides).await? {
+            if let Some(conflict) = self.apply(subtree, &plan, &sides, &target).await? {
                 return Ok(Err(conflict));
             }
         }
@@ -300,7 +367,7 @@ impl<'a> SyncStep<'a> {
     }
 
     async fn read_sides(&self, subtree: &mut WatchedSubtree<'_>) -> Result<Sides> {
-        let mut tree = subtree.read().await?;
+        let mut tree = self.read(subtree).await?;
         let nodes = std::mem::take(&mut tree.files);
         let is_push = matches!(self.task.direction, Direction::Push { .. });
         let local = match !is_push && self.task.common.dry_run && !self.task.dir.is_dir() {
@@ -390,13 +457,14 @@ impl<'a> SyncStep<'a> {
     ) -> Result<Option<String>> {
         let (common, scanned) = (&self.task.common, &sides.local.contents);
         let mut unfinished = BTreeSet::new();
-        if !plan.actions.is_empty() && !common.dry_run {
+        let changed = || plan.actions.keys().chain(&plan.restricted);
+        if changed().next().is_some() && !common.dry_run {
             // Editors and git delete a file before they write the new one.
             let deletes = plan.actions.values().any(|it| *it == Action::Delete);
             if common.follow && (deletes || !self.memory.writers.has_waited_enough()) {
                 tokio::time::sleep(common.settle).await;
             }
-            unfinished = self.memory.writers.open(scanned, plan.actions.keys());
+            unfinished = self.memory.writers.open(scanned, changed());
             let later = self.read_directory(&sides.nodes)?;
             unfinished.extend(scanned.changed_in(&later.contents).cloned());
             self.require_same_directory()?;
@@ -408,49 +476,55 @@ impl<'a> SyncStep<'a> {
                 .map(|path| format!("{path} is being written")));
         }
         for path in unfinished {
-            if plan.actions.remove(&path).is_some() {
+            if plan.actions.remove(&path).is_some() | plan.restricted.remove(&path) {
                 plan.differences.insert(path, Difference::Unfinished);
             }
         }
         Ok(None)
     }
 
-    /// Warns once of each file that only its owner may read, but whose node everybody can read.
-    async fn warn_of_private_files(
-        &mut self,
-        subtree: &WatchedSubtree<'_>,
-        plan: &Plan,
+    /// Keeps what is private in the source from being public in the target. A pull restricts its files
+    /// at once, whatever becomes of the plan. A push changes the plan, and updates [`State::public`].
+    async fn protect(
+        &self,
+        subtree: &mut WatchedSubtree<'_>,
+        plan: &mut Plan,
         sides: &Sides,
-    ) {
-        let Direction::Push { acl, .. } = &self.task.direction else {
-            return;
-        };
-        let is_public = |acl: &[Acl]| {
-            let may_read = |it: &&Acl| it.perms & Permissions::READ.bits() != 0;
-            acl.iter()
-                .filter(may_read)
-                .any(|it| it.id == Acl::open().id)
-        };
-        let is_closed = |dir: &str| {
-            let metadata = self.task.dir.join(dir).metadata();
-            metadata.is_ok_and(|it| it.mode() & 0o011 == 0)
-        };
-        for (path, action) in &plan.actions {
-            let file = sides.local.contents.versions.get(path);
-            let is_private = file.is_some_and(|it| it.is_private || parents(path).any(is_closed));
-            if !is_private || self.memory.warned.contains(path) {
-                continue;
+        base: &Base,
+        public: &mut Paths,
+    ) -> Result<Target> {
+        let (common, tree, local) = (&self.task.common, &sides.tree, &sides.local.contents);
+        match self.task.direction.clone() {
+            Direction::Push { in_parts, acl } => {
+                let mut acls = Acls::new(acl, local);
+                let checked =
+                    acls.check_existing_nodes(subtree, (tree, local), plan, public, common.force);
+                *public = checked.await?;
+                acls.check_new_nodes(subtree, tree, plan, common).await?;
+                let paths = local
+                    .files
+                    .keys()
+                    .flat_map(|it| parents(it).chain([it.as_str()]));
+                public.extend(
+                    paths
+                        .filter(|it| !local.private.contains(*it))
+                        .map(str::to_owned),
+                );
+                Ok(Target::Nodes { acls, in_parts })
             }
-            let advice = match action {
-                Action::Create if is_public(acl) => "use --acl",
-                Action::Change if is_public(&subtree.acl(path).await) => "use `roo setAcl`",
-                _ => continue,
-            };
-            self.memory.warned.insert(path.clone());
-            terminal::print_stderr(format_args!(
-                "roo: warning: only its owner may read the file {path}, but every client can read \
-                 its node; if it is a secret, {advice}, or skip it with --ignore"
-            ));
+            Direction::Pull { is_plain, mode } => {
+                let modes = Modes {
+                    explicit: mode,
+                    private: tree.private.clone(),
+                    mirrored: next_base(base, plan, sides),
+                };
+                self.restrict_files(&modes, plan)?;
+                Ok(if is_plain {
+                    Target::PlainFiles(modes)
+                } else {
+                    Target::Set(modes)
+                })
+            }
         }
     }
 
@@ -461,27 +535,24 @@ impl<'a> SyncStep<'a> {
         subtree: &WatchedSubtree<'_>,
         plan: &Plan,
         sides: &Sides,
+        target: &Target,
     ) -> Result<Option<Error>> {
         let dir = self.task.dir.as_path();
-        match &self.task.direction {
-            Direction::Push { in_parts, acl } => {
+        match target {
+            Target::Nodes { acls, in_parts } => {
                 let changes = Changes {
                     plan,
                     source: sides.source(),
-                    acl,
+                    acl: &|path| acls.of(path),
                 };
                 return subtree.apply(&changes, &sides.tree, *in_parts).await;
             }
-            Direction::Pull {
-                is_plain: true,
-                mode,
-            } => {
+            Target::PlainFiles(modes) => {
                 let dir = &local::open(dir)?;
-                let plain = FileWriter { dir, mode: *mode };
-                plain.apply(plan, sides.source(), sides.target())?;
+                FileWriter { dir, modes }.apply(plan, sides.source(), sides.target())?;
             }
-            Direction::Pull { mode, .. } => {
-                sets::publish(dir, &sides.next_set(plan), *mode)?;
+            Target::Set(modes) => {
+                sets::publish(dir, &sides.next_set(plan), modes)?;
                 for name in sides.local.overrides.keys() {
                     let is_done = plan.actions.contains_key(name) || plan.equal.contains(name);
                     if let Some(scanned) = sides.target().get(name).filter(|_| is_done) {

@@ -267,25 +267,3 @@ fn a_pull_recovers_from_errors_without_another_change() {
     });
     await_text(&there.join("a"), "2");
 }
-
-#[test]
-fn a_private_file_gets_a_warning_before_everybody_can_read_it() {
-    let fixture = Fixture::new("");
-    let here = host(&fixture, "here");
-    let push = |text: &str, options: &str| {
-        save(&here, "key", text);
-        fs::set_permissions(here.join("key"), fs::Permissions::from_mode(0o600)).unwrap();
-        fixture
-            .ok(&args(&format!("mirror push here {options}")))
-            .err
-    };
-    let warning = "only its owner may read the file key, but every client can read its node";
-    assert!(push("1", "/open --dry-run").contains(warning));
-    assert!(push("1", "/open").contains(warning));
-    assert!(push("2", "/open").contains(warning));
-    save(&here, "private/file", "1");
-    shell(&here, "chmod 700 private");
-    assert!(push("2", "/open").contains("only its owner may read the file private/file"));
-    let closed = "/closed --force --auth=digest:u:p --acl=auth::cdrwa";
-    assert_eq!([push("1", closed), push("2", closed)], ["", ""]);
-}
