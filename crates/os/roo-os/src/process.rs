@@ -117,6 +117,13 @@ pub fn adopt_orphans() -> bool {
     system::adopt_orphans()
 }
 
+/// Makes the kernel kill the program of `command` when the thread that spawns it ends, even by
+/// SIGKILL. That doesn't reach the program's children, nor a program that changes its user or group.
+/// macOS can't do this.
+pub fn kill_with_parent(command: &mut std::process::Command) {
+    system::kill_with_parent(command);
+}
+
 /// The command line of a process; empty if it's unknown.
 #[must_use]
 pub fn arguments(pid: u32) -> Vec<OsString> {

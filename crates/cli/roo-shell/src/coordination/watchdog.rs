@@ -2,7 +2,8 @@
 //! its orphans, and ends when the last of them has.
 //!
 //! `roo` tells it by when the job must be gone, and extends that deadline with each renewal of the
-//! session's lease. So the job is stopped in time even if `roo` is suspended or killed.
+//! session's lease. So the job is stopped in time even if `roo` is suspended or killed. If the
+//! watchdog is killed too, the kernel kills the program.
 //!
 //! The watchdog's standard input is a socket to `roo`. Its first byte comes with the descriptor for
 //! the program's standard input; then both sides send JSON objects, one per line.
@@ -195,6 +196,7 @@ fn start_program(start: &Start, stdin: OwnedFd) -> Result<Processes, Report> {
         command.process_group(0);
         ProcessGroup::Own
     };
+    roo_os::process::kill_with_parent(&mut command);
     let spawned = command.args(words).stdin(stdin).spawn();
     // This only fails for the leader of a session, which already has a group of its own.
     let _ = rustix::process::setpgid(None, None);

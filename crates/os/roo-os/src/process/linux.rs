@@ -2,7 +2,9 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -96,6 +98,26 @@ pub(super) fn leads_session() -> bool {
 
 pub(super) fn adopt_orphans() -> bool {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok() && has_own_proc()
+}
+
+pub(super) fn kill_with_parent(command: &mut Command) {
+    let parent = rustix::process::getpid();
+    let request_signal = move || {
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+        // No signal comes if the parent has ended before the request.
+        match rustix::process::getppid() == Some(parent) {
+            true => Ok(()),
+            false => Ok(rustix::process::kill_process(
+                rustix::process::getpid(),
+                Signal::KILL,
+            )?),
+        }
+    };
+    // SAFETY: between fork and exec, the closure only makes system calls. It doesn't allocate or lock.
+    #[allow(unsafe_code)]
+    unsafe {
+        command.pre_exec(request_signal);
+    }
 }
 
 pub(super) fn arguments(pid: u32) -> Vec<OsString> {

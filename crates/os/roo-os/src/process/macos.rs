@@ -92,6 +92,8 @@ pub(super) fn adopt_orphans() -> bool {
     false
 }
 
+pub(super) fn kill_with_parent(_: &mut Command) {}
+
 pub(super) fn arguments(pid: u32) -> Vec<OsString> {
     let details = ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always);
     read(pid, details, |process| Some(process.cmd().to_vec())).unwrap_or_default()

@@ -5,12 +5,13 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use roo_client::internals::inspect::Claim;
+use roo_os::process::{self, State};
 use roo_testkit::process::Process;
 use roo_testkit::wait::{await_some, await_true, concurrently};
 
 use super::{SHORT_SESSION, fixture};
 use crate::support::process::{signal, terminal};
-use crate::support::{Background, Fixture};
+use crate::support::{Background, Fixture, args};
 
 /// Scripts whose work, `$WORK`, isn't in their process group or outlives them.
 const SCRIPTS: [&str; 4] = [
@@ -97,6 +98,25 @@ fn roo_kills_every_process_if_its_watchdog_dies() {
             .assert_code(1)
             .assert_err("the watchdog process has died");
         assert!(is_free(fixture, path));
+    });
+}
+
+#[test]
+fn the_program_dies_if_roo_and_its_watchdog_are_killed_together() {
+    let fixture = fixture();
+    let lines = ["lock /a", "elect /b", "barrier /c --size=1", "group /d one"];
+    concurrently(lines, |line| {
+        let script = "trap '' TERM HUP; echo working; exec sleep 1000";
+        let job = fixture.run(&[&args(line)[..], &["--", "sh", "-c", script]].concat());
+        assert_eq!(job.line(), "working");
+        // Suspended, roo can't react to the watchdog's death.
+        job.signal("STOP");
+        await_true("roo has stopped", || {
+            process::status(job.id()).is_some_and(|it| it.state == State::Stopped)
+        });
+        signal(watchdog_of(&job), "KILL");
+        job.signal("KILL");
+        job.output_ends(&[]);
     });
 }
 
