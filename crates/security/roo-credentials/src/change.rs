@@ -3,9 +3,11 @@
 
 use std::fmt;
 
+use roo_state::tree::Tree;
 use serde::{Deserialize, Serialize};
 
 use crate::hash;
+use crate::registry::nodes::read_client;
 use crate::registry::signature::Signed as _;
 use crate::registry::{Ca, Client, Clients, Host, Registry};
 
@@ -139,6 +141,7 @@ impl Registry {
     /// With the reason for a refusal.
     pub fn check_new_client(
         &self,
+        tree: &Tree,
         id: &str,
         client: &Client,
         renews: Option<&str>,
@@ -151,7 +154,13 @@ impl Registry {
         {
             return Err("only the ensemble's hosts can issue certificates".into());
         }
-        let old = renews.and_then(|it| self.clients.get(it));
+        // A certificate from before the registry has no record, and is revoked by its name.
+        let by_name = |id| {
+            let is_named = |it: &&Client| it.is_revoked && it.subject == client.subject;
+            let revoked = self.clients.values().find(is_named);
+            revoked.filter(|_| read_client(tree, id).is_none())
+        };
+        let old = renews.and_then(|it| self.clients.get(it).or_else(|| by_name(it)));
         let refusal = old
             .into_iter()
             .chain([client])

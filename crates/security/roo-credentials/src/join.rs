@@ -7,16 +7,23 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use roo_proto::ids::Zxid;
+use roo_proto::path;
+use roo_state::state::State;
 use roo_tls::pki::HostKey;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::hash;
+use crate::registry::nodes::{Nodes, TOKENS};
 use crate::registry::signature::Signed;
 use crate::registry::{Host, Registry, Signature};
 
 /// The most tokens that can be valid at once.
 const MAX_TOKENS: usize = 1000;
+
+/// Every restore and every forced recovery skips at least this many epochs.
+pub const RESTORE_EPOCHS: u32 = 1000;
 
 /// The highest id that fits into session ids.
 const MAX_SERVER_ID: i64 = 254;
@@ -199,6 +206,21 @@ impl TokenEntry {
 }
 
 impl Tokens {
+    /// Reads the tokens, and returns them with all their nodes. Those from before a restore are left
+    /// out, because it may have undone their revocation or their use.
+    #[must_use]
+    pub fn read(state: &State) -> (Self, Nodes) {
+        let (tree, stored) = (&state.tree, Nodes::read(&state.tree, TOKENS));
+        let mut current = stored.clone();
+        current.entries.retain(|name, _| {
+            tree.find(&path::join(TOKENS, name)).is_some_and(|node| {
+                let created = Zxid(tree.stat(node).czxid).epoch();
+                state.last_zxid().epoch().saturating_sub(created) < RESTORE_EPOCHS
+            })
+        });
+        (current.parse().unwrap_or_default(), stored)
+    }
+
     /// Forgets the tokens that are no longer valid at `now`, in ms since 1970.
     pub fn prune(&mut self, registry: &Registry, now: i64) {
         self.tokens
@@ -257,7 +279,7 @@ impl Tokens {
         let entry = self.tokens.get_mut(&request.token).filter(|it| {
             it.secret_hash == hash(&request.secret) && it.is_current(request.token, registry)
         });
-        let entry = entry.ok_or("the token is wrong, revoked or expired, or a host or an operator was removed since its creation")?;
+        let entry = entry.ok_or("the token is wrong, revoked or expired, or since its creation, a host or an operator was removed or the ensemble was restored")?;
         if entry.expires_at <= now {
             return Err("the token has expired");
         }

@@ -64,7 +64,7 @@ use crate::shared::clients::Clients;
 use crate::shared::inbox::Input;
 use crate::shared::io_handle::IoHandle;
 use crate::shared::snapshot_publisher::SnapshotPublisher;
-use crate::shared::{EnsembleView, Shared};
+use crate::shared::{EnsembleView, Shared, credentials};
 pub use crate::start_error::StartError;
 use crate::storage::backup::BackupThread;
 use crate::storage::cleaner::Cleaner;
@@ -453,6 +453,7 @@ impl Starter {
     ) -> Result<(RunningServer, Vec<IoThread>), StartError> {
         let (address, secure_address) = (ports.address(Port::Client), ports.address(Port::Secure));
         let mut threads = Vec::new();
+        credentials::merge_loaded_tree(&self.shared);
         // This renews expired certificates before other servers see them.
         let certificates = certificate_watch::start(&self.shared, &self.config, &mut threads)?;
         let storage = Arc::new(Storage::new(worker, self.storage_host()));

@@ -31,8 +31,9 @@ use serde_json::json;
 use crate::backup_source::{summary, summary_json};
 
 /// How many epochs are added to that of the backup. This is far more than the number of elections
-/// between two backups, and only a small part of the 2^31 available epochs.
-const EPOCHS_AHEAD: u32 = 1000;
+/// between two backups, and only a small part of the 2^31 available epochs. It also ends the join
+/// tokens.
+const EPOCHS_AHEAD: u32 = roo_credentials::join::RESTORE_EPOCHS;
 
 /// The size of a node in a snapshot without its path and data, in bytes.
 const NODE_BYTES: u64 = 80;

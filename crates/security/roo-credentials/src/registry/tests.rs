@@ -106,7 +106,12 @@ fn neither_the_key_of_the_ca_nor_a_planted_registry_gives_a_login() {
         client.signature.signer = signer;
         assert!(
             registry
-                .check_new_client(&forged.fingerprint, &client, None)
+                .check_new_client(
+                    &State::new(Rules::default(), 0).tree,
+                    &forged.fingerprint,
+                    &client,
+                    None
+                )
                 .is_err()
         );
     }
@@ -412,4 +417,22 @@ proptest! {
     fn the_nodes_hold_the_whole_registry([a, _, _] in copies()) {
         prop_assert_eq!(Nodes::of(&a).parse(), Some(a));
     }
+}
+
+#[test]
+fn a_certificate_without_a_record_is_not_renewed_once_its_name_is_revoked() {
+    let (mut registry, ca, host) = with_ca();
+    for ca in registry.cas.values_mut() {
+        ca.accepts_unrecorded = true;
+    }
+    let [old, new] = [0, 1].map(|day| sign(&ca, "app", day));
+    let (state, record) = (State::new(Rules::default(), 0), record(&new, false, &host));
+    let check = |registry: &Registry, renews| {
+        let checked = registry.check_new_client(&state.tree, &new.fingerprint, &record, renews);
+        checked.is_ok()
+    };
+    let renews = Some(old.fingerprint.as_str());
+    assert!(check(&registry, renews));
+    registry.revoke("app", &Clients::new(), &[]).unwrap();
+    assert!(!check(&registry, renews) && check(&registry, None));
 }

@@ -1,10 +1,10 @@
 //! Makes the changes of the registry and the join tokens that operators ask for.
 
-use roo_client::Client;
+use roo_client::{Client, ErrorKind};
 use roo_credentials::change::{Change, Changed};
 use roo_credentials::join::Tokens;
-use roo_credentials::registry::Registry;
 use roo_credentials::registry::nodes::{CLIENTS, Nodes, REGISTRY, TOKENS, client_path};
+use roo_credentials::registry::{self, Registry};
 use roo_credentials::trust_store::{Login, TrustStore};
 use roo_gateway::Gateway;
 use roo_proto::ids::SessionId;
@@ -100,16 +100,7 @@ async fn apply(
             id,
             client: record,
             renews,
-        } => {
-            let checked = trust
-                .registry()
-                .check_new_client(id, record, renews.as_deref());
-            checked.map_err(ChangeError::Refused)?;
-            nodes::write_all(client, &[Write::Create(client_path(id), record.to_json())]).await?;
-            if let Err(error) = trust.issued.append([(id, record)]) {
-                tracing::warn!(%error, "cannot record a new certificate on this host, so a restore of older data would lose it");
-            }
-        }
+        } => add_client(shared, client, trust, (id, record), renews.as_deref()).await?,
         Change::AddCa { id, ca } => {
             update_registry(shared, client, trust, |it| it.accept_ca(id, ca)).await?;
         }
@@ -121,11 +112,13 @@ async fn apply(
             update_registry(shared, client, trust, retire).await?;
         }
         Change::Revoke { name } => {
-            let recorded = Nodes::read(&shared.state.read().tree, CLIENTS);
-            let recorded = recorded.into_clients();
             let members =
                 Vec::from_iter(shared.ensemble.active.lock().members.keys().map(|it| it.0));
-            let revoke = |it: &mut Registry| it.revoke(name, &recorded, &members);
+            // Each attempt reads the certificates again, because a renewal may have ended the last one.
+            let revoke = |it: &mut Registry| {
+                let recorded = Nodes::read(&shared.state.read().tree, CLIENTS);
+                it.revoke(name, &recorded.into_clients(), &members)
+            };
             changed.text = update_registry(shared, client, trust, revoke).await?;
         }
         Change::MarkSaved { revision } => {
@@ -160,6 +153,34 @@ async fn apply(
         }
     }
     Ok(changed)
+}
+
+/// Records a certificate. This counts as a change of the registry, so either it sees a concurrent
+/// revocation, or that one sees the certificate.
+async fn add_client(
+    shared: &Shared,
+    client: &Client,
+    trust: &TrustStore,
+    (id, record): (&String, &registry::Client),
+    renews: Option<&str>,
+) -> Result<(), ChangeError> {
+    loop {
+        let stored = Nodes::read(&shared.state.read().tree, REGISTRY);
+        enforce(shared, trust);
+        let registry = trust.registry();
+        let checked = registry.check_new_client(&shared.state.read().tree, id, record, renews);
+        checked.map_err(ChangeError::Refused)?;
+        let create = [Write::Create(client_path(id), record.to_json())];
+        let version = stored.version.unwrap_or(0);
+        match nodes::write_after(client, (REGISTRY, version), &stored.header, &create).await {
+            Err(error) if *error.kind() == ErrorKind::BadVersion => {}
+            written => break written?,
+        }
+    }
+    if let Err(error) = trust.issued.append([(id, record)]) {
+        tracing::warn!(%error, "cannot record a new certificate on this host, so a restore of older data would lose it");
+    }
+    Ok(())
 }
 
 /// Returns when the tree has everything that this server knows, and the result of `change`, which may be
@@ -207,11 +228,8 @@ async fn update_tokens<T>(
     change: impl Fn(&mut Tokens, &Registry) -> Result<T, String>,
 ) -> Result<T, ChangeError> {
     loop {
-        let stored = Nodes::read(&shared.state.read().tree, TOKENS);
-        let (mut tokens, registry) = (
-            stored.parse::<Tokens>().unwrap_or_default(),
-            trust.registry(),
-        );
+        let (mut tokens, stored) = Tokens::read(&shared.state.read());
+        let registry = trust.registry();
         tokens.prune(&registry, shared.clock.wall().0);
         let result = change(&mut tokens, &registry).map_err(ChangeError::Refused)?;
         match nodes::replace(client, TOKENS, &stored, &Nodes::of(&tokens)).await {

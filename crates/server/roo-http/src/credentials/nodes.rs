@@ -129,9 +129,22 @@ pub(crate) async fn replace(client: &Client, parent: &str, old: &Nodes, new: &No
         .into_iter()
         .chain(writes.is_empty().then_some(&[][..]))
     {
-        let header = Multi::default().set(parent, &new.header, Version::Exactly(version));
-        client.multi(batch.iter().fold(header, with)).await?;
+        write_after(client, (parent, version), &new.header, batch).await?;
         version = version.wrapping_add(1);
     }
     Ok(())
+}
+
+/// Makes the writes in one transaction that also sets the header in `parent`, if that has this version.
+pub(crate) async fn write_after(
+    client: &Client,
+    (parent, version): (&str, i32),
+    header: &[u8],
+    writes: &[Write],
+) -> Result<()> {
+    let header = Multi::default().set(parent, header, Version::Exactly(version));
+    client
+        .multi(writes.iter().fold(header, with))
+        .await
+        .map(drop)
 }

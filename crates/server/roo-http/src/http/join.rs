@@ -99,8 +99,7 @@ async fn grant(backend: &Backend, request: &JoinRequest) -> Result<Grant, Refusa
         .as_ref()
         .ok_or_else(|| refused("it has no pki.dir"))?;
     nodes::sync(&backend.gateway).await.map_err(unavailable)?;
-    let stored = Nodes::read(&shared.state.read().tree, TOKENS);
-    let mut tokens: Tokens = stored.parse().unwrap_or_default();
+    let (mut tokens, stored) = Tokens::read(&shared.state.read());
     enforce(shared, trust);
     let registry = trust.registry();
     let mut ensemble = Ensemble::clone(&shared.ensemble.active.lock());

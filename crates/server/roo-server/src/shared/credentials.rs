@@ -44,6 +44,14 @@ fn merge_tree(shared: &Shared, trust: &TrustStore, state: &State) {
     trust.merge_tree(&state.tree);
 }
 
+/// Merges the tree that a starting server has loaded. The host's file may lack its latest revocations.
+pub(crate) fn merge_loaded_tree(shared: &Shared) {
+    let trust = shared.config.lock().pki.trust.clone();
+    if let Some(trust) = trust {
+        merge_tree(shared, &trust, &shared.state.read());
+    }
+}
+
 /// Checks a certificate that TLS has accepted against the registry, if there is one, and makes `ids` a
 /// superuser's if it's an operator's. The connection must keep the result, and end when that is revoked.
 ///

@@ -7,6 +7,9 @@ use std::process::Command;
 use roo_client::{Client, ClientTls, Options};
 use roo_credentials::change::{CHANGE_COMMAND, Change};
 use roo_credentials::hash;
+use roo_credentials::host_dir::{HOST_KEY, HostDir, OPERATOR};
+use roo_credentials::registry;
+use roo_server::server::RunningServer;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::await_true;
 use tokio::task::JoinSet;
@@ -429,5 +432,117 @@ fn nodes_that_were_planted_in_restored_data_block_nothing() {
         "cert rotate begin",
     ] {
         a.run(line).assert_code(0);
+    }
+}
+
+#[test]
+fn a_starting_server_knows_the_removals_that_only_its_tree_has() {
+    let [a, b] = [(); 2].map(|()| Host::new());
+    let (first, join) = a.init();
+    let _second = b.join(&join);
+    let dir = HostDir(a.dir());
+    await_true("the host's file has the new member", || {
+        dir.read_registry().unwrap().trusts_server(2)
+    });
+    a.copy("ensemble/credentials", "before");
+    a.run("member remove 2").assert_code(0);
+    await_true("the removal is known", || {
+        !dir.read_registry().unwrap().trusts_server(2)
+    });
+    // A change only returns when the tree has all that the server knows.
+    a.run("cert revoke server.2").assert_code(0);
+    first.signal("TERM");
+    first.ended().assert_code(0);
+    a.copy("before", "ensemble/credentials");
+
+    let mut settings = roo_config::parse::Settings::default();
+    settings.read_file(&dir.config_path()).unwrap();
+    // Without the ports for HTTP, no thread merges the tree's copy later.
+    let server = RunningServer::start(settings.config().unwrap()).unwrap();
+    let registry = server.admin().config.pki.trust.as_ref().unwrap().registry();
+    server.stop();
+    assert!(!registry.trusts_server(2));
+}
+
+#[test]
+fn every_restore_ends_the_tokens_but_a_restart_does_not() {
+    for backup in ["prepared/1", "bootstrapped", "copied"] {
+        let [a, b] = [(); 2].map(|()| Host::new());
+        let (server, revoked) = a.init();
+        let kept = a.token("--uses 1");
+        let stop = |server: Background| {
+            server.signal("TERM");
+            server.ended().assert_code(0);
+        };
+        stop(server);
+        a.copy("ensemble/data", "copied");
+        a.run("restore copied --new-ensemble prepared")
+            .assert_code(0);
+        fs::create_dir(a.home.path().join("bootstrapped")).unwrap();
+        a.run("restore copied --bootstrap bootstrapped --pod zk-0")
+            .assert_code(0);
+        a.copy("copied/myid", "bootstrapped");
+        let server = a.start("server");
+        a.await_output("token list", "\n2 ");
+        a.run("token revoke 1").assert_code(0);
+        stop(server);
+
+        fs::rename(a.dir().join("data"), a.home.path().join("replaced")).unwrap();
+        a.copy(backup, a.dir().join("data"));
+        let _server = a.start("server");
+        a.await_voters(&[1]);
+        assert_eq!(
+            a.run("token list").assert_code(0).out.lines().count(),
+            1,
+            "{backup}"
+        );
+        for token in [&revoked, &kept] {
+            b.is_refused(token, "was restored");
+        }
+        let _joined = b.join(&a.token("--uses 1"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_a_renewal_and_a_revocation_on_two_hosts_one_sees_the_other() {
+    let [a, b, c] = [(); 3].map(|()| Host::new());
+    let _servers = three_servers([&a, &b, &c]);
+    let connect = async |host: &Host| {
+        let tls = ClientTls::builder()
+            .with_trust_store(host.dir().join("ca.pem"), None)
+            .with_key_store(host.dir().join(OPERATOR), None);
+        let options = Options::default().with_tls(tls.build().unwrap());
+        let address = format!("127.0.0.1:{}", host.ports[0]);
+        Client::connect(&address, options).await.unwrap()
+    };
+    let (issuer, revoker) = (connect(&b).await, connect(&c).await);
+    let change = async |client: &Client, change: Change| {
+        let json = serde_json::to_string(&change).unwrap();
+        format!(
+            "{:?}",
+            client.admin(CHANGE_COMMAND, &[("change", &json)]).await
+        )
+    };
+    let key = HostDir(b.dir()).read_key(HOST_KEY).unwrap();
+    let pki = roo_server::testing::Pki::create();
+    for round in 0..16 {
+        let name = format!("app{round}");
+        let [old, new] = [(); 2].map(|()| {
+            let issued = pki.authority.client(&name, roo_server::testing::days(30));
+            roo_tls::describe(&issued.unwrap().certificates).unwrap()
+        });
+        let add = |it: &roo_tls::Description, renews| Change::AddClient {
+            id: it.fingerprint.clone(),
+            client: registry::Client::new(it, (1, false), &key, 0).unwrap(),
+            renews,
+        };
+        change(&issuer, add(&old, None)).await;
+        let (renewed, revoked) = tokio::join!(
+            change(&issuer, add(&new, Some(old.fingerprint.clone()))),
+            change(&revoker, Change::Revoke { name }),
+        );
+        let is_refused = renewed.contains("its certificate is revoked");
+        let count = if is_refused { 1 } else { 2 };
+        assert_contains(revoked, &format!("revoked {count} certificate"));
     }
 }

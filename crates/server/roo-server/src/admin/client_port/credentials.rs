@@ -5,7 +5,7 @@
 use std::fs;
 
 use roo_credentials::join::Tokens;
-use roo_credentials::registry::nodes::{CLIENTS, Nodes, TOKENS, read_client};
+use roo_credentials::registry::nodes::{CLIENTS, read_client};
 use roo_credentials::trust_store::PAGE_SIZE;
 use rustix::process::{Signal, getpid, kill_process};
 
@@ -34,8 +34,7 @@ pub(in crate::admin) fn report(context: &mut Context, call: &Call) -> Result<Rep
     let shared = &context.admin.shared;
     enforce(shared, trust);
     if call.arguments.get("tokens").is_some() {
-        let stored = Nodes::read(&shared.state.read().tree, TOKENS);
-        let mut tokens: Tokens = stored.parse().unwrap_or_default();
+        let (mut tokens, _) = Tokens::read(&shared.state.read());
         tokens.prune(&trust.registry(), shared.clock.wall().0);
         return Reply::json(&tokens);
     }
