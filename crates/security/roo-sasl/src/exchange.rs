@@ -23,7 +23,7 @@ pub struct SaslServer {
     service: Service,
     users: Users,
     scram: scram::Keys,
-    kerberos: Option<Kerberos>,
+    kerberos: Option<Arc<Kerberos>>,
 }
 
 impl SaslServer {
@@ -45,7 +45,7 @@ impl SaslServer {
     #[must_use]
     pub fn with_kerberos(self, kerberos: Kerberos) -> Self {
         Self {
-            kerberos: Some(kerberos),
+            kerberos: Some(Arc::new(kerberos)),
             ..self
         }
     }
@@ -58,8 +58,23 @@ impl SaslServer {
 
     /// How clients log in with Kerberos, if they can.
     #[must_use]
-    pub const fn kerberos(&self) -> Option<&Kerberos> {
-        self.kerberos.as_ref()
+    pub fn kerberos(&self) -> Option<&Kerberos> {
+        self.kerberos.as_deref()
+    }
+
+    /// The users who log in with a password.
+    #[must_use]
+    pub const fn users(&self) -> &Users {
+        &self.users
+    }
+
+    /// A server for other users, which shares everything else with this one.
+    #[must_use]
+    pub fn with_users(&self, users: Users) -> Self {
+        Self {
+            kerberos: self.kerberos.clone(),
+            ..Self::new(self.service, users, self.scram.secret)
+        }
     }
 }
 
@@ -97,6 +112,12 @@ impl ServerExchange {
     #[must_use]
     pub fn with_time(self, now: Duration) -> Self {
         Self { now, ..self }
+    }
+
+    /// The users that the server had when the exchange began.
+    #[must_use]
+    pub fn users(&self) -> &Users {
+        &self.server.users
     }
 
     /// Whether the exchange has succeeded or failed.

@@ -13,6 +13,7 @@
 
 mod tokens;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -65,8 +66,18 @@ pub enum JaasError {
 pub type Property<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The content of a JAAS file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct JaasFile(BTreeMap<String, Vec<LoginModule>>);
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct JaasFile {
+    sections: BTreeMap<String, Vec<LoginModule>>,
+    properties: BTreeMap<String, String>,
+}
+
+/// Hides the properties, which may be passwords.
+impl fmt::Debug for JaasFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.sections.fmt(f)
+    }
+}
 
 #[derive(Clone, PartialEq, Eq)]
 struct LoginModule {
@@ -92,6 +103,8 @@ pub struct Login {
     pub credentials: Option<Credentials>,
     /// The options for Kerberos, such as `keyTab` and `principal`, if the section uses it.
     pub kerberos: Option<BTreeMap<String, String>>,
+    /// The properties that the file uses, with which a later version of it can be parsed.
+    pub properties: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for Login {
@@ -100,7 +113,7 @@ impl fmt::Debug for Login {
             .field("users", &self.users)
             .field("credentials", &self.credentials)
             .field("kerberos", &self.kerberos.as_ref().map(BTreeMap::keys))
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -110,9 +123,14 @@ impl JaasFile {
     /// # Errors
     /// When Java would reject the file, or `property` doesn't know a property.
     pub fn parse(text: &str, property: Property<'_>) -> Result<Self, JaasError> {
+        let used = RefCell::new(BTreeMap::new());
         let mut parser = Parser {
             tokens: Tokens::new(text),
-            property,
+            property: &|name| {
+                let value = property(name)?;
+                used.borrow_mut().insert(name.to_owned(), value.clone());
+                Some(value)
+            },
         };
         let mut sections = BTreeMap::new();
         while let Some(name) = parser.section_name()? {
@@ -121,7 +139,10 @@ impl JaasFile {
                 return parser.fail(format!("the section {name} appears twice"));
             }
         }
-        Ok(Self(sections))
+        Ok(Self {
+            sections,
+            properties: used.take(),
+        })
     }
 
     /// Reads the section with this name; `None` if the file has none.
@@ -129,10 +150,13 @@ impl JaasFile {
     /// # Errors
     /// When the section needs an unsupported login module.
     pub fn login(&self, section: &str) -> Result<Option<Login>, JaasError> {
-        let Some(modules) = self.0.get(section) else {
+        let Some(modules) = self.sections.get(section) else {
             return Ok(None);
         };
-        let mut login = Login::default();
+        let mut login = Login {
+            properties: self.properties.clone(),
+            ..Login::default()
+        };
         for module in modules {
             if KERBEROS.contains(&module.class.as_str()) {
                 login.kerberos = Some(module.options.clone());

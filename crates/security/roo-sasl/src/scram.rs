@@ -30,7 +30,7 @@ type Hash = [u8; 32];
 
 /// What a server derives from the passwords of all users.
 pub(crate) struct Keys {
-    secret: Random,
+    pub(crate) secret: Random,
     /// Computed for all users at once: otherwise the time of an answer would show whether a user
     /// exists.
     users: OnceLock<BTreeMap<String, UserKeys>>,

@@ -20,7 +20,7 @@ impl Users {
     }
 
     /// All names and passwords.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let users = self.0.iter();
         users.map(|(name, password)| (name.as_str(), password.as_str()))
     }

@@ -73,6 +73,7 @@ settings! {
         "admin.rateLimiterIntervalInMS" => rate_limit: Duration = Duration::from_secs(300),
             millis, "300000";
         /// Starts the API for clients at `/v1`. They have the same permissions as on the client port.
+        /// `false` also closes `admin.api.securePort`.
         "admin.api.enabled" => api: Option<bool> = None, |text, _| flag(text, true).map(Some),
             "true if only this machine reaches the admin server, and `clientPort` is set";
         /// Port for the API alone, with HTTPS. It has the address, the certificates and the rules of
@@ -89,8 +90,9 @@ settings! {
         "admin.api.maxWatchesPerSession" => api_max_watches: usize = 1000, ceiling;
         /// Allows the command `snapshot`.
         "admin.snapshot.enabled" => snapshot_enabled: bool = true, flag;
-        /// Allows the command `restore`.
-        "admin.restore.enabled" => restore_enabled: bool = true, flag;
+        /// Whether everybody who may change every node can use the command `restore`, or nobody.
+        "admin.restore.enabled" => restore_enabled: Option<bool> = None,
+            |text, _| flag(text, true).map(Some), "only for superusers and the admin token";
         /// The web console below `/console/`: `off`, `read` to look at everything, or `write` to change
         /// nodes and end sessions as well, once enabled on the page.
         "console" => console: ConsoleMode = ConsoleMode::Read, one_of(CONSOLE_MODES), "read";

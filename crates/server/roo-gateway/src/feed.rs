@@ -65,7 +65,9 @@ impl RequestContext {
     /// Starts a feed in the caller's shared session. The feed counts towards the limit on open
     /// streams until it's dropped.
     pub(crate) async fn feed_shared(&self, request: FeedRequest) -> Result<FeedEvents, Problem> {
-        let Self { gateway, caller } = self;
+        let Self {
+            gateway, caller, ..
+        } = self;
         let memory =
             gateway.reserve_stream_memory(caller, request.path_bytes() + caller.id_bytes())?;
         let guard = (gateway.stream_permit(caller)?, memory);
@@ -105,7 +107,9 @@ impl RequestContext {
         client: &Client,
         path: &str,
     ) -> Result<(FeedEvents, Feed), Problem> {
-        let Self { gateway, caller } = self;
+        let Self {
+            gateway, caller, ..
+        } = self;
         let _reads = self.reserve_list_response().await;
         let (mut permits, mut reserved, mut refusal) = (Vec::<Permit>::new(), 0, None);
         let reserve_memory =

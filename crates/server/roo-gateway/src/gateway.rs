@@ -83,7 +83,7 @@ pub type Connect = Box<dyn Fn(&Caller) -> Box<dyn Duplex> + Send + Sync>;
 
 /// Verifies a `USER:PASSWORD` login from an address, and returns the user's identities.
 pub type LogIn =
-    Box<dyn Fn(IpAddr, String) -> BoxFuture<'static, Result<Vec<Id>, Denied>> + Send + Sync>;
+    Arc<dyn Fn(IpAddr, String) -> BoxFuture<'static, Result<Vec<Id>, Denied>> + Send + Sync>;
 
 /// Logs a warning that a caller has hit a limit. The text names the setting that changes it.
 pub type Warn = Box<dyn Fn(&Caller, &str) + Send + Sync>;
@@ -91,7 +91,6 @@ pub type Warn = Box<dyn Fn(&Caller, &str) + Send + Sync>;
 /// The callbacks and limits that the server provides to the gateway.
 pub struct Server {
     pub connect: Connect,
-    pub log_in: LogIn,
     /// The longest request that the server accepts, in bytes.
     pub request_bytes: usize,
     /// The size of each of four separate memory budgets: for request bodies, for incoming session
@@ -143,12 +142,20 @@ pub struct Gateway {
 
 /// The gateway, and a caller whose login the server has checked. The router refuses a request that
 /// doesn't have this among its extensions.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct RequestContext {
     /// The gateway that executes the request.
     pub gateway: Arc<Gateway>,
     /// The client that sent the request.
     pub caller: Caller,
+    /// Verifies a login that the client sends later.
+    pub log_in: LogIn,
+}
+
+impl fmt::Debug for RequestContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.caller.fmt(f)
+    }
 }
 
 /// How large a response can be.
@@ -501,16 +508,6 @@ impl Gateway {
         })
     }
 
-    /// Verifies a login, and returns a copy of `caller` with the additional identities.
-    pub(crate) async fn log_in(&self, caller: &Caller, login: &str) -> Result<Caller, Problem> {
-        let new_ids = (self.server.log_in)(caller.address.ip(), login.to_owned()).await?;
-        let existing_ids = caller.ids.iter().cloned();
-        Ok(Caller {
-            ids: existing_ids.chain(new_ids).collect(),
-            ..caller.clone()
-        })
-    }
-
     /// Finds or inserts the cell for a shared session. The cell is empty until the session is open.
     fn shared_session_cell(self: &Arc<Self>, key: SessionKey) -> Arc<OnceCell<Client>> {
         let now = Instant::now();
@@ -580,7 +577,6 @@ pub(crate) mod tests {
     pub(crate) fn gateway() -> Arc<Gateway> {
         Gateway::new(Server {
             connect: Box::new(|_| Box::new(duplex(1).0)),
-            log_in: Box::new(|_, _| Box::pin(async { Err(Denied::WrongCredentials) })),
             request_bytes: 1 << 20,
             memory_bytes: 64 << 20,
             event_bytes: 64 << 20,

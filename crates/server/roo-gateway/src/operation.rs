@@ -158,7 +158,9 @@ impl RequestContext {
     /// Starts a watch in the caller's shared session. The watch counts towards the limit on open
     /// streams until it's dropped.
     pub(crate) async fn watch_shared(&self, watch: &Watch) -> Result<(Client, Events), Problem> {
-        let Self { gateway, caller } = self;
+        let Self {
+            gateway, caller, ..
+        } = self;
         let memory =
             gateway.reserve_stream_memory(caller, watch.path_bytes() + caller.id_bytes())?;
         let client = gateway.client(caller).await?;

@@ -185,7 +185,12 @@ impl Call {
 
     /// Parses the body as JSON, regardless of its `Content-Type`.
     async fn read_json<T: DeserializeOwned + Send + 'static>(&mut self) -> Result<T, Problem> {
-        let (RequestContext { gateway, caller }, body) = (&self.context, self.body.clone());
+        let (
+            RequestContext {
+                gateway, caller, ..
+            },
+            body,
+        ) = (&self.context, self.body.clone());
         self.decoded_body_permit =
             gateway.reserve_items(caller, json_errors::count_items(&body))?;
         let read = move || json_errors::read(&body, "the body");

@@ -7,7 +7,6 @@ use roo_base::log_limiter::LogLimiter;
 use roo_config::ServerConfig;
 use roo_gateway::{Caller, Gateway, Server};
 use roo_server::access::Principal;
-use roo_server::access::login::Authenticator;
 use roo_server::shared::Shared;
 use roo_server::shared::local::Origin;
 
@@ -24,9 +23,8 @@ pub(crate) fn caller(principal: &Principal) -> Caller {
 
 /// Creates a gateway whose sessions connect to this server.
 #[must_use]
-pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gateway> {
+pub(crate) fn new(shared: &Arc<Shared>, config: &ServerConfig) -> Arc<Gateway> {
     let (log_limiter, clock) = (LogLimiter::default(), shared.clock);
-    let (login_shared, settings) = (Arc::clone(shared), Arc::clone(config));
     let shared = Arc::clone(shared);
     Gateway::new(Server {
         connect: Box::new(move |caller: &Caller| {
@@ -36,18 +34,6 @@ pub(crate) fn new(shared: &Arc<Shared>, config: &Arc<ServerConfig>) -> Arc<Gatew
                 is_secure: caller.is_secure,
             };
             Box::new(shared.clients.connect_local(origin))
-        }),
-        log_in: Box::new(move |address, login| {
-            let (login_shared, settings) = (Arc::clone(&login_shared), Arc::clone(&settings));
-            Box::pin(async move {
-                let authenticator = Authenticator {
-                    shared: &login_shared,
-                    settings: &settings.auth,
-                    address,
-                };
-                let ids = authenticator.login_with_password(&login).await;
-                ids.inspect_err(|denied| authenticator.record_failure(*denied))
-            })
         }),
         request_bytes: config.jute_max_buffer,
         memory_bytes: config.memory.api_messages,

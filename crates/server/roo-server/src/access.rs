@@ -76,6 +76,9 @@ pub enum Right {
     SeeAll,
     /// All permissions on every node.
     ChangeAll,
+    /// [`Self::Superuser`], because no client could undo the writes of others without a trace.
+    /// [`Self::ChangeAll`] if the operator has enabled the command `restore`.
+    Restore,
     /// More than any ACL can grant: the caller must be a superuser, or have the admin token.
     Superuser,
 }
@@ -271,7 +274,13 @@ pub fn check_command(
         // A user who can read the token can read the data files, too.
         return Ok(());
     }
-    if right == Right::Superuser && !principal.has_scheme(SUPER) {
+    let needs_superuser = match right {
+        // Compat: C-240 in differences.md: Apache lets every login restore unless an ACL forbids it.
+        // A temporary server has no admin token.
+        Right::Restore => config.admin.restore_enabled.is_none() && !config.is_temporary,
+        other => other == Right::Superuser,
+    };
+    if needs_superuser && !principal.has_scheme(SUPER) {
         return Err(Refusal::SuperuserRequired);
     }
     // Compat: C-240 in differences.md: Apache accepts `ip` and `digest` logins for these commands
@@ -293,7 +302,7 @@ pub fn check_command(
     let may_access_other_nodes = match right {
         Right::Login | Right::ChangeRoot | Right::Superuser => true,
         Right::SeeAll => state.may_read_snapshot(ids),
-        Right::ChangeAll => state.permits_everything(ids),
+        Right::ChangeAll | Right::Restore => state.permits_everything(ids),
     };
     may_access_other_nodes
         .then_some(())

@@ -2,6 +2,7 @@
 //!
 //! - [`auth`][]: the identities of clients
 //! - [`login_throttle`][]: slows down the guessing of passwords
+//! - [`passwords`][]: the users of the JAAS file
 //! - [`kerberos`][]: the server's keytab
 //! - [`acceptor`][]: TLS handshakes, and the identities that certificates prove
 //! - `client_certificates`: remembers when the certificates of clients expire
@@ -12,4 +13,5 @@ pub mod auth;
 pub(crate) mod client_certificates;
 pub mod kerberos;
 pub mod login_throttle;
+pub mod passwords;
 pub mod peer_secret;

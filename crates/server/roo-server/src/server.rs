@@ -171,6 +171,7 @@ impl BoundServer {
                 _locks: locks,
                 ..server
             };
+            logins::watch_jaas_file(&server.shared, &server.admin.config.auth)?;
             let result = before_clients(&server);
             server.spawn_io(io_threads)?;
             Ok((server, result))
@@ -246,7 +247,7 @@ impl BoundServer {
                 accepted_recovery: Mutex::default(),
             }),
             clients: Clients::new(io, &config, clock.now()),
-            sasl,
+            passwords: sasl,
             _keytab: keytab,
             inbox: Arc::default(),
             volumes: Arc::default(),

@@ -58,7 +58,6 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time};
 use roo_replica::Role;
 use roo_replica::routing::Router;
-use roo_sasl::SaslServer;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
 use roo_store::metadata::health::Health;
@@ -80,6 +79,7 @@ use self::peer_table::PeerTable;
 use self::scrub_state::ScrubState;
 use self::session_secrets::SessionSecrets;
 use self::snapshot_publisher::SnapshotPublisher;
+use crate::security::passwords::Passwords;
 
 /// The data that the threads of a server share. Only the fields that `roo-http` needs are public.
 pub struct Shared {
@@ -110,7 +110,7 @@ pub struct Shared {
     /// `None` on a temporary server, or if the token's file can't be written.
     pub admin_token: Option<AdminToken>,
     /// Authenticates clients with SASL; `None` if that isn't configured.
-    pub(crate) sasl: Option<Arc<SaslServer>>,
+    pub(crate) passwords: Option<Passwords>,
     /// Dropping this stops the thread that reloads the keytab.
     pub(crate) _keytab: Option<Sender<()>>,
     pub(crate) inbox: Arc<Inbox>,
@@ -160,6 +160,13 @@ impl Shared {
     #[must_use]
     pub(crate) fn console(&self) -> Option<Arc<dyn ConsoleHooks>> {
         self.console.get()?.upgrade()
+    }
+
+    /// Whether the JAAS file has users with passwords.
+    #[must_use]
+    pub fn has_passwords(&self) -> bool {
+        let passwords = self.passwords.as_ref();
+        passwords.is_some_and(|it| !it.sasl().users().is_empty())
     }
 
     /// How requests are routed. The result is valid while the caller holds the state's lock.

@@ -31,6 +31,10 @@ fn a_new_ensemble_gets_the_given_ports_and_settings() {
     let address = |port| ([127, 0, 0, 1], port).into();
     Session::open_soon(address(client)).unwrap();
     let conf = four_letter_word(address(client), "conf").unwrap();
+    for word in ["dump", "wchc", "wchp"] {
+        let paths = four_letter_word(address(client), word).unwrap();
+        assert!(paths.contains("not in the whitelist"), "{paths}");
+    }
     running.await_log(&format!("console  http://127.0.0.1:{admin}"));
     let ruok = fetch(address(admin), "/commands/ruok");
     running.signal("TERM");

@@ -67,17 +67,16 @@ impl Supervisor {
     }
 }
 
-/// The command for a server in its own process group, so that ctrl-C doesn't reach it.
-pub(super) fn server_command(data_dir: &Path, client_port: u16) -> Result<Command> {
+/// The command for a server in its own process group, so that ctrl-C doesn't reach it. It
+/// answers these four-letter words.
+pub(super) fn server_command(data_dir: &Path, client_port: u16, words: &str) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     command
         .args(["server", "--data-dir"])
         .arg(data_dir)
         .arg(format!("--client-port={client_port}"))
-        .args([
-            "-DclientPortAddress=127.0.0.1",
-            "-D4lw.commands.whitelist=*",
-        ])
+        .arg("-DclientPortAddress=127.0.0.1")
+        .arg(format!("-D4lw.commands.whitelist={words}"))
         .process_group(0);
     Ok(command)
 }

@@ -26,6 +26,10 @@ use super::{START_STOP_TIMEOUT, survey, view};
 use crate::cert;
 use roo_command::connect::local_ensemble::{self, Ensemble, EnsembleDir, Server};
 
+/// All four-letter words except for those that list paths whatever their ACLs.
+const WORDS: &str = "apiv,conf,cons,crst,dirs,envi,ftfl,gtmk,hash,isro,lgif,mntr,peer,ruok,srst,\
+                     srvr,stat,stmk,wchs";
+
 /// The first client port to try: ZooKeeper's default.
 const CLIENT_PORT: u16 = 2181;
 const PEER_PORT: u16 = 2888;
@@ -300,7 +304,7 @@ impl Runner<'_> {
             })
             .collect();
         let port = self.state.server(id)?.client_port;
-        let mut command = server_command(&self.folder.data_dir(id), port)?;
+        let mut command = server_command(&self.folder.data_dir(id), port, WORDS)?;
         command
             .args(["--id", &id.to_string(), "--peers", &peers.join(",")])
             .args(["-D", &admin_setting(id, self.options.admin_port)?])

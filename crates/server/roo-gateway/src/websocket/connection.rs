@@ -108,7 +108,9 @@ impl<'a> Connection<'a> {
         let bytes = 2 * (kib * 1024).saturating_sub(BUFFER_BYTES);
         let mut buffer = self.read_buffer.lock();
         if bytes > buffer.0 {
-            let RequestContext { gateway, caller } = self.context;
+            let RequestContext {
+                gateway, caller, ..
+            } = self.context;
             buffer.1 = None;
             *buffer = (bytes, Some(gateway.reserve_stream_memory(caller, bytes)?));
         }
@@ -154,7 +156,9 @@ impl<'a> Connection<'a> {
                 return Err(self.fail(&problem).await);
             }
         };
-        let RequestContext { gateway, caller } = self.context;
+        let RequestContext {
+            gateway, caller, ..
+        } = self.context;
         let items = json_errors::count_items(text.as_bytes());
         let parsed = async {
             gateway.check_items(items)?;

@@ -203,7 +203,8 @@ impl OpenSession {
     /// its identities to `context.caller`.
     pub(super) async fn decode(self, context: &mut RequestContext) -> Result<Open, Problem> {
         if let Some(login) = &self.login {
-            context.caller = context.gateway.log_in(&context.caller, login).await?;
+            let ids = (context.log_in)(context.caller.address.ip(), login.clone()).await?;
+            context.caller.ids = context.caller.ids.iter().cloned().chain(ids).collect();
         }
         let credentials = match (&self.session, &self.password) {
             (None, None) => None,

@@ -36,7 +36,9 @@ pub(super) async fn run(
     open: Open,
 ) -> Result<(), Problem> {
     let timeout = Duration::from_millis(open.timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS));
-    let RequestContext { gateway, caller } = context;
+    let RequestContext {
+        gateway, caller, ..
+    } = context;
     let _id_memory = gateway.reserve_stream_memory(caller, caller.id_bytes())?;
     let resumable = gateway
         .resumable_session(caller, timeout, open.credentials)
@@ -232,7 +234,9 @@ struct WatchSlot {
 impl WatchHandles {
     fn add(
         &mut self,
-        RequestContext { gateway, caller }: &RequestContext,
+        RequestContext {
+            gateway, caller, ..
+        }: &RequestContext,
         id: u64,
         watch: &Subscription,
     ) -> Result<WatchSlot, Problem> {

@@ -13,13 +13,16 @@ use hyper::header::{
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, CONTENT_TYPE, VARY,
 };
 use hyper::{Method, StatusCode};
+use roo_gateway::gateway::LogIn;
 use roo_gateway::{Problem, RequestContext, rest};
 use roo_server::access;
+use roo_server::admin::Admin;
 
 use super::authorization;
 use super::caller::Caller;
 use super::cross_origin::allowed_origin;
-use super::state::{AppState, RouteSet};
+use super::slow_reader::LoginCell;
+use super::state::{AppState, Backend, RouteSet};
 
 /// The routes below `/v1/`.
 pub(super) fn rest(state: &Arc<AppState>) -> Router {
@@ -88,26 +91,39 @@ async fn authenticate(
     caller: &Caller,
     request: &mut Request,
 ) -> Result<(), Problem> {
-    let backend = state.backend().ok_or_else(|| {
+    let backend = request.extensions_mut().remove::<Backend>();
+    let backend = backend.ok_or_else(|| {
         let why = "the server is loading its data";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTION_LOSS", why)
     })?;
     let admin = &backend.admin;
-    // The listener can't check this for a request that arrives while the server loads its data.
-    authorization::check_certificate(admin, caller, state.pages)
-        .map_err(|_| Problem::forbidden("the certificate is refused"))?;
     if state.pages != RouteSet::Api {
         access::check_api(&admin.current_config())
             .map_err(|why| Problem::new(StatusCode::NOT_FOUND, "UNIMPLEMENTED", why.to_string()))?;
     }
     let mut principal = authorization::connection_principal(admin, caller, request.headers());
     access::check_address(&principal).map_err(|why| Problem::forbidden(why.to_string()))?;
-    authorization::log_in(admin, &mut principal, request.headers()).await?;
+    authorization::log_in(admin, &mut principal, request.headers(), &caller.login).await?;
     // `Caller` holds a slot of the connection limit, which a long-lived WebSocket must not keep.
     request.extensions_mut().remove::<Arc<Caller>>();
     request.extensions_mut().insert(RequestContext {
         gateway: Arc::clone(&backend.gateway),
         caller: crate::gateway::caller(&principal),
+        log_in: later_login(Arc::clone(admin), Arc::clone(&caller.login)),
     });
     Ok(())
+}
+
+/// Checks the login in the first message of a WebSocket, whose connection then depends on it.
+fn later_login(admin: Arc<Admin>, connection: LoginCell) -> LogIn {
+    Arc::new(move |address, login| {
+        let (admin, connection) = (Arc::clone(&admin), Arc::clone(&connection));
+        Box::pin(async move {
+            let authenticator = admin.authenticator(address);
+            let proof = authenticator.login_with_password(&login).await;
+            let proof = proof.inspect_err(|denied| authenticator.record_failure(*denied))?;
+            connection.passwords.lock().extend(proof.password);
+            Ok(proof.ids)
+        })
+    })
 }

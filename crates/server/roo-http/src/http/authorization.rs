@@ -11,14 +11,14 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use roo_base::caller::Denied;
 use roo_config::auth::X509;
 use roo_proto::acl::Id;
-use roo_server::access::login::Authenticator;
+use roo_server::access::login::{Authenticator, Proof};
 use roo_server::access::{Location, Port, Principal};
 use roo_server::admin::Admin;
 use roo_server::security::auth;
 use roo_server::shared::credentials;
 
 use super::caller::Caller;
-use super::slow_reader::check_login;
+use super::slow_reader::{LoginCell, check_login};
 use super::state::RouteSet;
 
 /// The principal of a caller before any login, with the identities of its address and certificate.
@@ -71,7 +71,8 @@ pub(super) fn has_admin_token(admin: &Admin, headers: &HeaderMap) -> bool {
     both.is_some_and(|(sent, token)| roo_credentials::is_same_secret(sent.trim(), token.as_str()))
 }
 
-/// Adds the identities that the header `Authorization` proves, if there is one.
+/// Adds the identities that the header `Authorization` proves, if there is one. The connection ends
+/// when their password is revoked.
 ///
 /// # Errors
 /// If the credentials are wrong.
@@ -79,15 +80,17 @@ pub(super) async fn log_in(
     admin: &Admin,
     principal: &mut Principal,
     headers: &HeaderMap,
+    connection: &LoginCell,
 ) -> Result<(), Denied> {
     let Some(login) = headers.get(AUTHORIZATION) else {
         return Ok(());
     };
     let login = String::from_utf8_lossy(login.as_bytes());
     let authenticator = admin.authenticator(principal.address.ip());
-    let ids = verify_credentials(authenticator, principal, login.trim_end()).await;
-    let ids = ids.inspect_err(|denied| authenticator.record_failure(*denied))?;
-    add_ids(principal, ids);
+    let proof = verify_credentials(authenticator, principal, login.trim_end()).await;
+    let proof = proof.inspect_err(|denied| authenticator.record_failure(*denied))?;
+    connection.passwords.lock().extend(proof.password);
+    add_ids(principal, proof.ids);
     Ok(())
 }
 
@@ -96,7 +99,7 @@ async fn verify_credentials(
     authenticator: Authenticator<'_>,
     principal: &Principal,
     login: &str,
-) -> Result<Vec<Id>, Denied> {
+) -> Result<Proof, Denied> {
     let parts = login.split_once(' ');
     let (scheme, data) = parts.map_or((login, None), |(scheme, data)| (scheme, Some(data)));
     match (scheme, data) {
@@ -110,7 +113,9 @@ async fn verify_credentials(
         (_, Some(data)) if data.contains(' ') => Err(Denied::WrongCredentials),
         ("digest", Some(login)) => authenticator.login_with_digest(login).await,
         // The principal already has its `ip` and `x509` identities from the connection.
-        ("ip" | X509, _) if principal.ids.iter().any(|id| id.scheme == scheme) => Ok(Vec::new()),
+        ("ip" | X509, _) if principal.ids.iter().any(|id| id.scheme == scheme) => {
+            Ok(Proof::default())
+        }
         _ => Err(Denied::WrongCredentials),
     }
 }
@@ -166,7 +171,7 @@ fn certificate_ids<'c>(admin: &Admin, caller: &'c Caller) -> &'c [Id] {
                 tls.log_refusal(caller.address, why, admin.shared.clock.now());
                 ids.clear();
             }
-            caller.login.get_or_init(|| login.ok());
+            caller.login.certificate.get_or_init(|| login.ok());
         }
         ids
     })

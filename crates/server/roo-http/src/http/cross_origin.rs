@@ -51,7 +51,8 @@ pub(super) async fn guard(
     let checks_host = exemption != Exemption::AnyHost
         && !caller.uses_tls
         && !is_probe(&state, request.uri().path());
-    if checks_host && has_foreign_host(headers, |name| is_allowed_host(&state, name)) {
+    let backend = request.extensions().get();
+    if checks_host && has_foreign_host(headers, |name| is_allowed_host(&state, backend, name)) {
         let text = "This server doesn't know the host name in the request. Use localhost or an IP \
                     address, or add the name to admin.allowedHosts.";
         return error_page(StatusCode::FORBIDDEN, text);
@@ -85,7 +86,7 @@ pub(super) fn allowed_origin(state: &AppState, headers: &HeaderMap) -> Option<He
 
 /// Whether `name` is in `admin.allowedHosts` or, unless the port is bound to loopback, is a private
 /// name or the host name of an ensemble member.
-fn is_allowed_host(state: &AppState, name: &str) -> bool {
+fn is_allowed_host(state: &AppState, backend: Option<&Backend>, name: &str) -> bool {
     let matches_name = |allowed: &String| allowed == "*" || allowed.eq_ignore_ascii_case(name);
     let is_member = |backend: &Backend| {
         let ensemble = Arc::clone(&backend.admin.shared.ensemble.active.lock());
@@ -94,7 +95,7 @@ fn is_allowed_host(state: &AppState, name: &str) -> bool {
         name.parse::<IpAddr>().is_err() && addresses.any(|address| matches_name(&address.host))
     };
     // A server that is loading doesn't know its members yet, and has nothing to show.
-    let is_trusted_name = || is_private_name(name) || state.backend().is_none_or(is_member);
+    let is_trusted_name = || is_private_name(name) || backend.is_none_or(is_member);
     let is_local = state.address.ip().to_canonical().is_loopback();
     state.config.allowed_hosts.iter().any(matches_name) || (!is_local && is_trusted_name())
 }

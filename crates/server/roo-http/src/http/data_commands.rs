@@ -11,7 +11,7 @@ use roo_base::caller::Denied;
 use roo_gateway::Problem;
 use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
-use roo_server::access::{Principal, Refusal};
+use roo_server::access::{Principal, Refusal, Right};
 use roo_server::admin::command::{AuthorizeError, Command, HttpHandler};
 use roo_server::admin::response::{Failure, Pairs};
 use roo_server::admin::{Admin, json};
@@ -22,7 +22,7 @@ use super::authorization;
 use super::caller::Caller;
 use super::commands::arguments;
 use super::response::{JSON, error_page, respond};
-use super::state::AppState;
+use super::state::{AppState, Backend};
 
 /// The maximum size of the JSON arguments in the body of an admin command.
 const ADMIN_ARGUMENT_BYTES: usize = 64 * 1024;
@@ -89,7 +89,7 @@ impl CommandError {
         }
     }
 
-    fn response(self, command: &Command) -> Response {
+    pub(super) fn response(self, command: &Command) -> Response {
         let mut fields = vec![("error", self.error)];
         fields.extend(self.reason.map(|reason| ("reason", reason)));
         fields.push(("command", command.name().into()));
@@ -117,15 +117,15 @@ impl AppState {
         alias: &str,
         request: Request,
     ) -> Response {
-        let backend = self.backend().filter(|backend| backend.admin.is_serving());
-        let Some(backend) = backend else {
+        let backend = request.extensions().get::<Backend>().cloned();
+        let Some(backend) = backend.as_ref().filter(|it| it.admin.is_serving()) else {
             let error = Failure::NotServing.to_string();
             let fields = Pairs(vec![("command", alias), ("error", &error)]);
             return respond(StatusCode::OK, JSON, json::text(&fields));
         };
         let (admin, headers) = (&*backend.admin, request.headers());
         let mut principal = authorization::connection_principal(admin, caller, headers);
-        if let Err(error) = authorize(admin, &mut principal, headers, command).await {
+        if let Err(error) = authorize(admin, caller, &mut principal, headers, command).await {
             let status = error.status;
             tracing::warn!(from = %caller.address, command = alias, %status, "admin command refused");
             return error.response(command);
@@ -190,6 +190,7 @@ impl AppState {
 /// Adds the caller's login, and checks that it may use the command.
 async fn authorize(
     admin: &Admin,
+    caller: &Caller,
     principal: &mut Principal,
     headers: &HeaderMap,
     command: &Command,
@@ -200,7 +201,7 @@ async fn authorize(
         principal.add_token();
         Ok(())
     } else if headers.contains_key(AUTHORIZATION) {
-        authorization::log_in(admin, principal, headers)
+        authorization::log_in(admin, principal, headers, &caller.login)
             .await
             .map_err(CommandError::from_failed_login)
     } else {
@@ -220,6 +221,37 @@ async fn authorize(
             CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why)
         }
     })
+}
+
+/// Checks that the caller may see the paths that a public command lists. Returns the caller if the
+/// ACLs have decided that.
+// Compat: C-211 in differences.md: Apache's AdminServer shows these paths to everybody.
+pub(super) async fn authorize_paths(
+    admin: &Admin,
+    caller: &Caller,
+    headers: &HeaderMap,
+    command: &Command,
+) -> Result<Option<Principal>, CommandError> {
+    let is_needed = |word: &&str| !admin.current_config().allows_word(word);
+    let Some(word) = command.word_with_paths.filter(is_needed) else {
+        return Ok(None);
+    };
+    let mut principal = authorization::connection_principal(admin, caller, headers);
+    if authorization::has_admin_token(admin, headers) {
+        principal.add_token();
+    } else if admin.check_command(&principal, Right::SeeAll).is_err() {
+        let login = authorization::log_in(admin, &mut principal, headers, &caller.login).await;
+        login.map_err(CommandError::from_failed_login)?;
+    }
+    let Err(refusal) = admin.check_command(&principal, Right::SeeAll) else {
+        return Ok(Some(principal));
+    };
+    audit(admin, &principal, command, Outcome::Failure);
+    let mut error = CommandError::from_refusal(refusal);
+    error.reason = error.reason.map(|reason| {
+        format!("{reason}; to show these paths to everybody, add {word} to 4lw.commands.whitelist")
+    });
+    Err(error)
 }
 
 /// The name of a caller in the log.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::routing::post;
 use axum::{Extension, Router};
 use hyper::StatusCode;
@@ -24,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::caller::Caller;
-use super::state::{AppState, Backend};
+use super::state::{Backend, Loaded};
 use crate::console::json;
 use crate::credentials::changes::{ChangeError, update_registry};
 use crate::credentials::nodes;
@@ -44,25 +43,17 @@ fn refused(why: impl Display) -> Refusal {
     (StatusCode::FORBIDDEN, why.to_string())
 }
 
-pub(super) fn router(state: &Arc<AppState>) -> Router {
-    Router::new()
-        .route("/join", post(join))
-        .with_state(Arc::clone(state))
-}
-
-fn backend(state: &AppState) -> Result<&Backend, Refusal> {
-    state
-        .backend()
-        .filter(|it| it.admin.is_serving())
-        .ok_or_else(|| unavailable("it has no leader"))
+pub(super) fn router() -> Router {
+    Router::new().route("/join", post(join))
 }
 
 async fn join(
-    State(state): State<Arc<AppState>>,
+    backend: Loaded,
     Extension(caller): Extension<Arc<Caller>>,
     body: Body,
 ) -> Result<String, Refusal> {
-    let backend = backend(&state)?;
+    let backend = backend.as_deref().filter(|it| it.admin.is_serving());
+    let backend = backend.ok_or_else(|| unavailable("it has no leader"))?;
     let body = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_REQUEST_BYTES))
         .await
         .ok()

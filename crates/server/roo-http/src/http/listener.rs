@@ -201,11 +201,15 @@ impl Listener {
     {
         let caller = &Arc::new(caller);
         let service = service_fn(move |request: Request<Incoming>| async move {
-            if let Some(backend) = self.state.backend() {
+            caller.login.passwords.lock().clear();
+            let mut request = request.map(Body::new);
+            // Handlers only get the backend from here. If they looked again, a request could pass
+            // the checks while the server is loading, and then find the data.
+            if let Some(backend) = self.state.backend.get() {
                 // An error ends the connection, with the requests that wait behind this one.
                 super::authorization::check_certificate(&backend.admin, caller, self.state.pages)?;
+                request.extensions_mut().insert(backend.clone());
             }
-            let request = request.map(Body::new);
             let response = router::serve(self.router.clone(), Arc::clone(caller), request);
             let mut response = response.await;
             if self.connection_permits.available_permits() == 0 {

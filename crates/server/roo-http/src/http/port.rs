@@ -119,6 +119,13 @@ pub(super) fn open_api(
     ) else {
         return Ok(None);
     };
+    if config.admin.api == Some(false) {
+        tracing::warn!(
+            "admin.api.securePort stays closed, because admin.api.enabled=false turns the API off \
+             on all ports; remove one of these settings"
+        );
+        return Ok(None);
+    }
     let address = SocketAddr::new(secure.ip(), port);
     let listener = listen(address).map_err(|error| PortError::Api(address, error))?;
     let settings = AdminConfig {

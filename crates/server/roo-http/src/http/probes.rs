@@ -4,21 +4,19 @@
 //! fixes. `/readyz` reports whether clients should be sent to this server, with the reason in the
 //! body.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use axum::extract::State;
 use hyper::StatusCode;
 use roo_replica::Role;
 
-use super::state::{AppState, Backend};
+use super::state::{Backend, Loaded};
 
 pub(super) async fn live() -> &'static str {
     "ok\n"
 }
 
-pub(super) async fn ready(State(state): State<Arc<AppState>>) -> (StatusCode, String) {
-    match readiness(state.backend()) {
+pub(super) async fn ready(backend: Loaded) -> (StatusCode, String) {
+    match readiness(backend.as_deref()) {
         Ok(text) => (StatusCode::OK, format!("ready: {text}\n")),
         Err(text) => (
             StatusCode::SERVICE_UNAVAILABLE,

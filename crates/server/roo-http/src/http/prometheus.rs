@@ -11,13 +11,17 @@ use roo_gateway::spawn_blocking_with_permit;
 use roo_server::admin::metrics::prometheus::render;
 
 use super::response::{error_page, respond};
-use super::state::AppState;
+use super::state::{AppState, Loaded};
 
 const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// All metrics, or those that the query names: `?name[]=a&name[]=b`.
-pub(super) async fn metrics(State(state): State<Arc<AppState>>, uri: Uri) -> Response {
-    let Some(backend) = state.backend() else {
+pub(super) async fn metrics(
+    State(state): State<Arc<AppState>>,
+    backend: Loaded,
+    uri: Uri,
+) -> Response {
+    let Some(backend) = backend else {
         let text = "The server is loading its data.";
         return error_page(StatusCode::SERVICE_UNAVAILABLE, text);
     };

@@ -69,7 +69,7 @@ impl AppState {
         principal: &Principal,
         body: Body,
     ) -> Result<Response, CommandError> {
-        if !self.config.restore_enabled {
+        if self.config.restore_enabled == Some(false) {
             let why = "this command is disabled (admin.restore.enabled=false)";
             return Err(CommandError::new(StatusCode::SERVICE_UNAVAILABLE, why));
         }

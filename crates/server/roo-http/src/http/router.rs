@@ -28,7 +28,7 @@ pub(super) fn router(state: &Arc<AppState>) -> Router {
             .merge(console::api(state).route_layer(guard(Exemption::None)))
     };
     if state.pages == RouteSet::Join {
-        return super::join::router(state);
+        return super::join::router();
     }
     let api = || api::rest(state).route_layer(guard(Exemption::AllowedOrigins));
     if state.pages == RouteSet::Api {
@@ -111,5 +111,57 @@ async fn commands(
             "There is no such page. For the console, run: roo console. For the API, set admin.api.securePort.",
         ),
         None => error_page(StatusCode::NOT_FOUND, "There is no such page."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::{Body, to_bytes};
+    use roo_server::testing::{FREE, TestServer};
+
+    use super::*;
+    use crate::console::Console;
+    use crate::http::state::Backend;
+
+    /// The listener can't check a certificate while the server loads its data.
+    #[test]
+    fn a_request_that_arrived_while_the_server_was_loading_gets_no_data() {
+        let server = TestServer::start(|config| config.admin.address = Some(FREE));
+        let (admin, config) = (server.admin(), &server.admin().config);
+        let state = AppState::new(config.admin.clone(), config.memory, RouteSet::All, FREE);
+        let gateway = crate::gateway::new(&admin.shared, config);
+        state.attach_backend(Backend {
+            admin: Arc::clone(admin),
+            console: Console::attach(admin, Arc::clone(&gateway)),
+            gateway,
+            snapshots: server.snapshots(),
+        });
+        let router = router(&Arc::new(state));
+        let caller = Arc::new(Caller {
+            address: FREE,
+            uses_tls: false,
+            principal: None,
+            chain: Vec::new(),
+            certificate_ids: std::sync::OnceLock::new(),
+            login: Arc::default(),
+            permit: parking_lot::Mutex::default(),
+        });
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().unwrap();
+        for (target, expected) in [
+            ("/commands/dump", "not currently serving"),
+            ("/commands/snapshot", "not currently serving"),
+            ("/console/api/tree", "loading its data"),
+            ("/v1/nodes/", "loading its data"),
+            ("/metrics", "loading its data"),
+        ] {
+            let request = Request::get(target).body(Body::empty()).unwrap();
+            let body = runtime.block_on(async {
+                let response = serve(router.clone(), Arc::clone(&caller), request).await;
+                to_bytes(response.into_body(), usize::MAX).await.unwrap()
+            });
+            let text = String::from_utf8_lossy(&body);
+            assert!(text.contains(expected), "{target}: {text}");
+        }
     }
 }

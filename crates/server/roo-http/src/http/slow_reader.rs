@@ -1,13 +1,16 @@
-//! Ends connections whose clients don't read their responses, or whose certificates are revoked.
+//! Ends connections whose clients don't read their responses, or whose certificates or passwords
+//! are revoked.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use roo_base::limits;
 use roo_credentials::trust_store::Login;
 use roo_gateway::{AdaptiveTimeout, Deadline};
+use roo_server::security::passwords::PasswordLogin;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Wraps a stream, and fails writes with `TimedOut` if the client reads too slowly.
@@ -21,17 +24,26 @@ pub(super) struct SlowReader<S> {
     login: LoginCell,
 }
 
-/// The use of a connection's certificate in an ensemble of `roo init`; `None` if it was refused.
-pub(super) type LoginCell = Arc<OnceLock<Option<Arc<Login>>>>;
+/// The credentials that a connection depends on.
+#[derive(Debug, Default)]
+pub(super) struct Logins {
+    /// The use of its certificate in an ensemble of `roo init`; `None` if it was refused.
+    pub(super) certificate: OnceLock<Option<Arc<Login>>>,
+    /// The passwords of its latest request, which may have begun a stream or a session.
+    pub(super) passwords: Mutex<Vec<PasswordLogin>>,
+}
 
-/// Fails if the connection's certificate was refused, or has been revoked since.
+pub(super) type LoginCell = Arc<Logins>;
+
+/// Fails if the connection's certificate was refused, or if any of its credentials has been revoked.
 pub(super) fn check_login(login: &LoginCell) -> io::Result<()> {
-    match login.get() {
-        Some(login) if login.as_deref().is_none_or(Login::is_revoked) => {
-            Err(io::ErrorKind::PermissionDenied.into())
-        }
-        _ => Ok(()),
+    let certificate = login.certificate.get();
+    if certificate.is_some_and(|it| it.as_deref().is_none_or(Login::is_revoked))
+        || login.passwords.lock().iter().any(PasswordLogin::is_revoked)
+    {
+        return Err(io::ErrorKind::PermissionDenied.into());
     }
+    Ok(())
 }
 
 impl<S> SlowReader<S> {

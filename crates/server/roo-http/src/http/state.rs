@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
+use axum::Extension;
 use axum::body::Body;
 use bytes::Bytes;
 use roo_base::limits;
@@ -44,8 +45,8 @@ pub(super) struct AppState {
     pub(super) config: AdminConfig,
     memory: MemoryBudget,
     pub(super) timeout: AdaptiveTimeout,
-    /// Empty until the server has loaded its data.
-    backend: OnceLock<Backend>,
+    /// Empty until the server has loaded its data. Handlers use their request's [`Loaded`] instead.
+    pub(super) backend: OnceLock<Backend>,
     /// Memory for responses that clients haven't read yet, in KiB.
     response_memory: Arc<Semaphore>,
     /// Limits the number of admin commands that run at the same time.
@@ -66,6 +67,9 @@ pub(crate) struct Backend {
     pub(crate) console: Arc<Console>,
     pub(crate) snapshots: SnapshotRequester,
 }
+
+/// The backend, if the server had loaded its data when the request arrived.
+pub(super) type Loaded = Option<Extension<Backend>>;
 
 impl AppState {
     pub(super) fn new(
@@ -97,10 +101,6 @@ impl AppState {
         let _ = self.backend.set(backend);
     }
 
-    pub(super) fn backend(&self) -> Option<&Backend> {
-        self.backend.get()
-    }
-
     /// Waits until memory is reserved for a response. The returned body releases it when dropped.
     pub(super) async fn reserve_response(&self, body: impl Into<Bytes>) -> Body {
         let body = body.into();
@@ -111,7 +111,7 @@ impl AppState {
 
     /// Increments a counter, unless the server is still starting.
     pub(super) fn count(&self, counter: fn(&Counters) -> &AtomicU64) {
-        if let Some(backend) = self.backend() {
+        if let Some(backend) = self.backend.get() {
             Counters::inc(counter(&backend.admin.shared.stats.counters));
         }
     }

@@ -3,12 +3,13 @@
 //! In the tables, `y` is allowed and `-` is refused. The columns are:
 //!
 //! - client port: read `/node`, write it, use a command for the server
-//! - admin port: show statistics, `snapshot`, `restore`, `shed_connections`
+//! - admin port: show statistics, `snapshot`, `restore`, `shed_connections`, `dump`
 //! - console: read, write, take a snapshot
 //! - `/v1`: read, write
 //! - the port between servers: ask for the status, as another server
 
 mod callers;
+mod defaults;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -186,16 +187,16 @@ const PLAIN: &str = "clientPort=PORT\nclientPortAddress=127.0.0.1\n";
 fn an_open_server() {
     let expected = "
                           client admin  web    /v1    peer
-anonymous                 yy-    yyyy   yyy    yy     -
-invented digest user      yy-    yyyy   yyy    yy     -
-JAAS user                 yyy    yyyy   yyy    yy     -
-superDigest               yyy    yyyy   yyy    yy     -
-client certificate        yyy    yyyy   yyy    yy     -
-superuser's certificate   yyy    yyyy   yyy    yy     -
-same, servers' authority  ---    y---   yyy    yy     -
-server's certificate      ---    y---   yyy    yy     y
-admin token               yyy    yyyy   yyy    --     -
-behind a proxy            yy-    y---   ---    --     -
+anonymous                 yy-    yy-yy  yyy    yy     -
+invented digest user      yy-    yy-yy  yyy    yy     -
+JAAS user                 yyy    yy-yy  yyy    yy     -
+superDigest               yyy    yyyyy  yyy    yy     -
+client certificate        yyy    yy-yy  yyy    yy     -
+superuser's certificate   yyy    yyyyy  yyy    yy     -
+same, servers' authority  ---    y---y  yyy    yy     -
+server's certificate      ---    y---y  yyy    yy     y
+admin token               yyy    yyyyy  yyy    --     -
+behind a proxy            yy-    y----  ---    --     -
 ";
     check(PLAIN, false, expected);
 }
@@ -204,16 +205,16 @@ behind a proxy            yy-    y---   ---    --     -
 fn a_server_with_a_protected_node() {
     let expected = "
                           client admin  web    /v1    peer
-anonymous                 ---    y--y   ---    --     -
-invented digest user      ---    y--y   ---    --     -
-JAAS user                 y--    yy-y   y-y    y-     -
-superDigest               yyy    yyyy   ---    yy     -
-client certificate        y--    yy-y   y-y    y-     -
-superuser's certificate   yyy    yyyy   ---    yy     -
-same, servers' authority  ---    y---   ---    --     -
-server's certificate      ---    y---   ---    --     y
-admin token               --y    yyyy   ---    --     -
-behind a proxy            ---    y---   ---    --     -
+anonymous                 ---    y--y-  ---    --     -
+invented digest user      ---    y--y-  ---    --     -
+JAAS user                 y--    yy-yy  y-y    y-     -
+superDigest               yyy    yyyyy  ---    yy     -
+client certificate        y--    yy-yy  y-y    y-     -
+superuser's certificate   yyy    yyyyy  ---    yy     -
+same, servers' authority  ---    y----  ---    --     -
+server's certificate      ---    y----  ---    --     y
+admin token               --y    yyyyy  ---    --     -
+behind a proxy            ---    y----  ---    --     -
 ";
     check(PLAIN, true, expected);
 }
@@ -222,16 +223,16 @@ behind a proxy            ---    y---   ---    --     -
 fn a_server_whose_clients_need_certificates() {
     let expected = "
                           client admin  web    /v1    peer
-anonymous                 ---    y---   ---    --     -
-invented digest user      ---    y---   ---    --     -
-JAAS user                 ---    y---   ---    --     -
-superDigest               ---    yyyy   ---    --     -
-client certificate        yyy    yyyy   yyy    --     -
-superuser's certificate   yyy    yyyy   yyy    --     -
-same, servers' authority  ---    y---   ---    --     -
-server's certificate      ---    y---   ---    --     y
-admin token               ---    yyyy   ---    --     -
-behind a proxy            ---    y---   ---    --     -
+anonymous                 ---    y----  ---    --     -
+invented digest user      ---    y----  ---    --     -
+JAAS user                 ---    y----  ---    --     -
+superDigest               ---    yyyyy  ---    --     -
+client certificate        yyy    yy-yy  yyy    --     -
+superuser's certificate   yyy    yyyyy  yyy    --     -
+same, servers' authority  ---    y----  ---    --     -
+server's certificate      ---    y----  ---    --     y
+admin token               ---    yyyyy  ---    --     -
+behind a proxy            ---    y----  ---    --     -
 ";
     check("", false, expected);
 }
@@ -240,16 +241,16 @@ behind a proxy            ---    y---   ---    --     -
 fn a_server_whose_clients_must_log_in() {
     let expected = "
                           client admin  web    /v1    peer
-anonymous                 ---    y---   ---    --     -
-invented digest user      ---    y---   ---    --     -
-JAAS user                 yyy    yyyy   yyy    yy     -
-superDigest               ---    yyyy   ---    --     -
-client certificate        ---    y---   ---    --     -
-superuser's certificate   ---    yyyy   ---    --     -
-same, servers' authority  ---    y---   ---    --     -
-server's certificate      ---    y---   ---    --     y
-admin token               --y    yyyy   ---    --     -
-behind a proxy            ---    y---   ---    --     -
+anonymous                 ---    y----  ---    --     -
+invented digest user      ---    y----  ---    --     -
+JAAS user                 yyy    yy-yy  yyy    yy     -
+superDigest               ---    yyyyy  ---    --     -
+client certificate        ---    y----  ---    --     -
+superuser's certificate   ---    yyyyy  ---    --     -
+same, servers' authority  ---    y----  ---    --     -
+server's certificate      ---    y----  ---    --     y
+admin token               --y    yyyyy  ---    --     -
+behind a proxy            ---    y----  ---    --     -
 ";
     check(
         &format!("{PLAIN}sessionRequireClientSASLAuth=true"),
@@ -262,16 +263,16 @@ behind a proxy            ---    y---   ---    --     -
 fn a_container_whose_admin_port_is_open_to_its_network() {
     let expected = "
                           client admin  web    /v1    peer
-anonymous                 yy-    y---   ---    --     -
-invented digest user      yy-    y---   ---    --     -
-JAAS user                 yyy    y---   ---    --     -
-superDigest               yyy    yyyy   ---    --     -
-client certificate        yyy    yyyy   yyy    --     -
-superuser's certificate   yyy    yyyy   yyy    --     -
-same, servers' authority  ---    y---   ---    --     -
-server's certificate      ---    y---   ---    --     y
-admin token               yyy    yyyy   ---    --     -
-behind a proxy            yy-    y---   ---    --     -
+anonymous                 yy-    y----  ---    --     -
+invented digest user      yy-    y----  ---    --     -
+JAAS user                 yyy    y----  ---    --     -
+superDigest               yyy    yyyyy  ---    --     -
+client certificate        yyy    yy-yy  yyy    --     -
+superuser's certificate   yyy    yyyyy  yyy    --     -
+same, servers' authority  ---    y----  ---    --     -
+server's certificate      ---    y----  ---    --     y
+admin token               yyy    yyyyy  ---    --     -
+behind a proxy            yy-    y----  ---    --     -
 ";
     check(
         &format!("{PLAIN}admin.serverAddress=0.0.0.0"),

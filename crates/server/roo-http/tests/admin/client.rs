@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Deref;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
@@ -43,6 +44,21 @@ impl Server {
             running: running.into(),
             dir,
         }
+    }
+
+    /// Starts a server whose JAAS file has these users, each with the password `x`.
+    pub(crate) fn with_jaas_file(users: &[&str]) -> Self {
+        Self::start(|config| {
+            let file = write_jaas_file(&config.data_dir, users);
+            let text = format!(
+                "dataDir=/unused\njava.security.auth.login.config={}\n\
+                 authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+                file.display()
+            );
+            let mut settings = roo_config::parse::Settings::default();
+            settings.read_text("zoo.cfg", text.as_bytes()).unwrap();
+            config.auth = settings.config().unwrap().auth;
+        })
     }
 
     /// Sends a request without a body.
@@ -107,6 +123,15 @@ impl Drop for Running {
             server.stop();
         }
     }
+}
+
+/// Writes the file for [`Server::with_jaas_file`].
+pub(crate) fn write_jaas_file(dir: &Path, users: &[&str]) -> PathBuf {
+    let users = Vec::from_iter(users.iter().map(|it| format!("user_{it}=\"x\""))).join(" ");
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+    let file = dir.join("jaas.conf");
+    std::fs::write(&file, format!("Server {{ {module} required {users}; }};")).unwrap();
+    file
 }
 
 pub(crate) fn connect(address: SocketAddr) -> TcpStream {

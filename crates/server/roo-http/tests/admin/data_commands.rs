@@ -17,9 +17,12 @@ use crate::client::{LOGIN, Server};
 
 const SNAPSHOT: &str = "/commands/snapshot";
 
-/// No waiting between two uses of a command.
+/// A server with `restore` enabled, and no waiting between two uses of a command.
 fn start() -> Server {
-    Server::start(|config| config.admin.rate_limit = std::time::Duration::ZERO)
+    Server::start(|config| {
+        config.admin.rate_limit = std::time::Duration::ZERO;
+        config.admin.restore_enabled = Some(true);
+    })
 }
 
 /// The status and the error of a refusal, which must also have a reason.
@@ -196,7 +199,7 @@ fn commands_can_be_limited_and_turned_off() {
     assert_eq!([(); 2].map(|()| ask(&limited)), [200, 429]);
     let off = Server::start(|config| {
         config.admin.snapshot_enabled = false;
-        config.admin.restore_enabled = false;
+        config.admin.restore_enabled = Some(false);
     });
     assert_eq!(ask(&off), 503);
     assert_eq!(off.request("POST", "/commands/restore", LOGIN).status, 503);
@@ -269,6 +272,7 @@ fn commands_and_failed_logins_are_in_the_audit_log() {
         let server = Server::start(|config| {
             config.audit.is_enabled = true;
             config.audit.denied = true;
+            config.admin.restore_enabled = Some(true);
         });
         assert_eq!(server.request("GET", SNAPSHOT, LOGIN).status, 200);
         let shed = server.send("POST", "/commands/shed", LOGIN, b"{\"percentage\": 0}");

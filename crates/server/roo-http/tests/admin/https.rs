@@ -247,3 +247,18 @@ fn stalled_connections_to_the_join_port_make_room_for_new_ones() {
     assert_eq!(exchange(open(), "POST", "/join", "", b"{}").status, 403);
     server.await_limit("join_connections");
 }
+
+#[test]
+fn an_api_that_is_turned_off_has_no_port_of_its_own() {
+    let pki = Pki::create();
+    for (api, is_open) in [(None, true), (Some(false), false)] {
+        let port = roo_testkit::servers::free_ports(1).unwrap()[0];
+        let _server = Server::start(|config| {
+            config.client_tls.secure_address = Some(FREE);
+            config.client_tls.certificates = certificates(&pki, ClientAuth::Need);
+            (config.admin.api, config.admin.api_secure_port) = (api, Some(port));
+        });
+        let connected = TcpStream::connect(("127.0.0.1", port));
+        assert_eq!(connected.is_ok(), is_open, "{api:?}");
+    }
+}

@@ -104,6 +104,7 @@ fn restorable(idle_timeout: Duration) -> (Server, Vec<u8>) {
     let server = Server::start(|config| {
         config.admin.idle_timeout = idle_timeout;
         config.admin.rate_limit = Duration::ZERO;
+        config.admin.restore_enabled = Some(true);
     });
     let mut writer = server.client();
     writer.create("/large", &[b'x'; 1_000_000]).unwrap();

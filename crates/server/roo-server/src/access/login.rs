@@ -12,10 +12,18 @@ use roo_proto::ids::SessionId;
 
 use roo_telemetry::audit::request;
 use roo_telemetry::counters::Counters;
-use sha2::{Digest, Sha256};
 
 use crate::security::auth;
+use crate::security::passwords::PasswordLogin;
 use crate::shared::Shared;
+
+/// What a login has proven.
+#[derive(Clone, Debug, Default)]
+pub struct Proof {
+    pub ids: Vec<Id>,
+    /// For a user of the JAAS file. The identities are void once this is revoked.
+    pub password: Option<PasswordLogin>,
+}
 
 /// Checks the credentials of callers at one address.
 #[derive(Clone, Copy)]
@@ -30,7 +38,7 @@ impl Authenticator<'_> {
     ///
     /// # Errors
     /// If the login is too long or invalid.
-    pub async fn login_with_digest(&self, login: &str) -> Result<Vec<Id>, Denied> {
+    pub async fn login_with_digest(&self, login: &str) -> Result<Proof, Denied> {
         if login.len() > limits::LOGIN_BYTES {
             Counters::inc(&self.shared.stats.counters.login);
             return Err(Denied::TooLong);
@@ -45,6 +53,10 @@ impl Authenticator<'_> {
             self.address,
             self.settings,
         )
+        .map(|ids| Proof {
+            ids,
+            password: None,
+        })
         .ok_or(Denied::WrongCredentials)
     }
 
@@ -52,26 +64,24 @@ impl Authenticator<'_> {
     ///
     /// # Errors
     /// If the user or the password is wrong.
-    pub async fn login_as_jaas_user(&self, user: &str, password: &str) -> Result<Vec<Id>, Denied> {
-        let expected = self.settings.login.as_ref();
-        let expected = expected.and_then(|login| login.users.password(user));
-        // Comparing hashes takes the same time for all wrong passwords.
-        let is_correct =
-            expected.is_some_and(|expected| Sha256::digest(expected) == Sha256::digest(password));
+    pub async fn login_as_jaas_user(&self, user: &str, password: &str) -> Result<Proof, Denied> {
+        let passwords = self.shared.passwords.as_ref();
+        let login = passwords.and_then(|it| it.log_in(user, password));
         let throttle = &self.shared.clients.login_throttle;
         if throttle.record(
             self.address,
             user,
             Some(password),
-            is_correct,
+            login.is_some(),
             Instant::now(),
         ) {
             throttle.delay().await;
         }
-        if !is_correct {
-            return Err(Denied::WrongCredentials);
-        }
-        Ok(auth::sasl_ids(user, self.settings))
+        let login = login.filter(|it| !it.is_revoked());
+        Ok(Proof {
+            password: Some(login.ok_or(Denied::WrongCredentials)?),
+            ids: auth::sasl_ids(user, self.settings),
+        })
     }
 
     /// Returns the identities for a `USER:PASSWORD` login that names no scheme. It's checked
@@ -79,7 +89,7 @@ impl Authenticator<'_> {
     ///
     /// # Errors
     /// If the login is invalid.
-    pub async fn login_with_password(&self, login: &str) -> Result<Vec<Id>, Denied> {
+    pub async fn login_with_password(&self, login: &str) -> Result<Proof, Denied> {
         if self.settings.login.is_none() {
             return self.login_with_digest(login).await;
         }

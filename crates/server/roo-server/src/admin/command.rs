@@ -25,6 +25,9 @@ pub struct Command {
     pub(super) is_audited: bool,
     /// Whether the command fails on a server that doesn't serve clients.
     pub needs_leader: bool,
+    /// The command's four-letter word, if its response has paths that ACLs may protect. The admin
+    /// port then needs [`Right::SeeAll`], unless the operator has enabled this word.
+    pub word_with_paths: Option<&'static str>,
     pub(super) handler: Handler,
     /// Produces the response to the command's four-letter word, if it has one.
     /// `4lw.commands.whitelist` must allow the word.
@@ -91,7 +94,9 @@ pub const COMMANDS: &[Command] = &[
         json(object! { datadir_size: snapshots, logdir_size: logs })
     })
     .text(Admin::directories_text),
-    public(&["dump"], |admin, _| json(admin.dump())).text(Admin::dump_text),
+    public(&["dump"], |admin, _| json(admin.dump()))
+        .text(Admin::dump_text)
+        .with_paths("dump"),
     public(&["environment", "env", "envi"], |_, _| {
         json(environment::environment())
     })
@@ -121,7 +126,7 @@ pub const COMMANDS: &[Command] = &[
     // Observers' connections have no statistics of their own.
     public(&["observer_connection_stat_reset", "orst"], |_, _| json(())),
     public(&["observers", "obsr"], |admin, _| json(admin.observers())),
-    admin_port(&["restore", "rest"], Right::ChangeAll, HttpHandler::Restore),
+    admin_port(&["restore", "rest"], Right::Restore, HttpHandler::Restore),
     public(&["ruok"], |_, _| json(())).text(|_| "imok".into()),
     public(&["server_stats", "srvr"], |admin, _| {
         json(admin.server_stats())
@@ -167,11 +172,13 @@ pub const COMMANDS: &[Command] = &[
     public(&["watches", "wchc"], |admin, _| {
         json(object! { session_id_to_watched_paths: admin.watches_by_session() })
     })
-    .text(Admin::watches_by_session_text),
+    .text(Admin::watches_by_session_text)
+    .with_paths("wchc"),
     public(&["watches_by_path", "wchp"], |admin, _| {
         json(object! { path_to_session_ids: admin.watches_by_path() })
     })
-    .text(Admin::watches_by_path_text),
+    .text(Admin::watches_by_path_text)
+    .with_paths("wchp"),
     public(&["zabstate"], |admin, _| admin.zab()).without_leader(),
 ];
 
@@ -198,6 +205,7 @@ const fn row(names: &'static [&'static str], right: Right, handler: Handler) -> 
         right,
         is_audited: matches!(handler, Handler::AdminPort(_)),
         needs_leader: matches!(handler, Handler::Public(_) | Handler::AdminPort(_)),
+        word_with_paths: None,
         handler,
         text: None,
     }
@@ -222,6 +230,11 @@ const fn four_letter_only(names: &'static [&'static str], text: TextHandler) -> 
 impl Command {
     const fn audited(mut self) -> Self {
         self.is_audited = true;
+        self
+    }
+
+    const fn with_paths(mut self, word: &'static str) -> Self {
+        self.word_with_paths = Some(word);
         self
     }
 

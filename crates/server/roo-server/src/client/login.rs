@@ -22,6 +22,7 @@ use crate::client::context::ServeContext;
 use crate::client::work_budget;
 use crate::security::auth::{self, EnsembleCheck};
 use crate::security::login_throttle;
+use crate::security::passwords::Passwords;
 
 /// A factor for the scheduling cost of adding an identity, which copies and sorts all identities of
 /// the connection.
@@ -158,7 +159,7 @@ impl ServeContext<'_> {
             return;
         };
         self.work += work_budget::work_of(body.len(), 0, 0);
-        let (code, token) = match &self.shared.sasl {
+        let (code, token) = match &self.shared.passwords.as_ref().map(Passwords::sasl) {
             // If SASL isn't configured, the server replies with success, but adds no identity.
             None => (ErrorCode::OK, None),
             Some(server) => {
@@ -176,6 +177,15 @@ impl ServeContext<'_> {
                 };
                 match step {
                     Ok(Step::Continue(token)) => (ErrorCode::OK, Some(token)),
+                    // The JAAS file has changed during the exchange.
+                    Ok(Step::Done { identity, .. })
+                        if !conn.identity.has_used_password_of(server, &identity) =>
+                    {
+                        (
+                            self.failed_login(conn, &SaslError::WrongPassword(identity)),
+                            None,
+                        )
+                    }
                     Ok(Step::Done { token, identity }) => {
                         let ids = auth::sasl_ids(&identity, &self.config.auth);
                         (self.add_ids(slot, conn, ids), token)

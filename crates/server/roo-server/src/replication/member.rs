@@ -24,6 +24,7 @@ use roo_zab::config::Config as ZabConfig;
 
 use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::peer_logins;
+use crate::security::passwords::Passwords;
 use crate::shared::Shared;
 use crate::start_error::StartError;
 
@@ -164,7 +165,8 @@ pub fn connect(
     shared: &Arc<Shared>,
 ) -> Result<Peers, StartError> {
     let inbox = Arc::new(PeerInbox::new(Arc::clone(shared)));
-    let (audit_log, sasl) = (shared.audit_log.as_ref(), shared.sasl.as_deref());
+    let sasl = shared.passwords.as_ref().map(Passwords::sasl);
+    let (audit_log, sasl) = (shared.audit_log.as_ref(), sasl.as_deref());
     let (logins, keytab) = peer_logins::start(&member.login, &config.auth, audit_log, sasl)?;
     let events = Arc::<PeerInbox>::clone(&inbox);
     let tracker = &shared.ensemble.cluster_id;

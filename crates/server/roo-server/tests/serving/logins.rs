@@ -368,3 +368,82 @@ fn refusals_are_those_of_a_genuine_server() {
     assert_eq!(hex, "000000020000000000000000ffffff8dffffffff");
     assert_eq!(client.receive().unwrap(), None);
 }
+
+/// A server whose JAAS file is in the directory, and has these options and the user ann.
+fn with_jaas_file(options: &str) -> (TestServer, SocketAddr, tempfile::TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    write_users(&dir, options);
+    let mut settings = Settings::default();
+    let text = format!(
+        "dataDir={0}\n{PROVIDER}\njava.security.auth.login.config={0}/jaas.conf\n\
+         loginThrottle.enabled=false\nSASLAuthenticationProvider.superPassword=replaced",
+        dir.path().display()
+    );
+    settings.read_text("zoo.cfg", text.as_bytes()).unwrap();
+    let config = settings.config().unwrap();
+    let (server, address) = serve(|it| it.auth = config.auth);
+    (server, address, dir)
+}
+
+fn write_users(dir: &tempfile::TempDir, options: &str) {
+    let text = format!(
+        "Server {{ org.apache.zookeeper.server.auth.DigestLoginModule required \
+         user_ann=\"${{file.separator}}\" user_super=\"x\" {options}; }};"
+    );
+    fs::write(dir.path().join("jaas.conf"), text).unwrap();
+}
+
+#[test]
+fn a_password_that_leaves_the_jaas_file_stops_working_and_the_others_go_on() {
+    let (_server, address, dir) = with_jaas_file("user_bob=\"old\" user_eve=\"old\"");
+    let mut ann = Client::logged_in(address, "ann", "/");
+    let mut root = Client::logged_in(address, "super", "replaced");
+    let former = ["bob", "eve"].map(|user| Client::logged_in(address, user, "old"));
+    let mut slow = Client::new(address);
+    let login = credentials("eve", "old");
+    let mut begun = ClientExchange::digest_md5(Service::CLIENTS, login, [2; 32]);
+    begun.step(&[]).unwrap();
+    let Step::Continue(answer) = begun.step(&slow.sasl(&[]).1.unwrap()).unwrap() else {
+        unreachable!()
+    };
+
+    write_users(&dir, "user_bob=\"new\"");
+    let scram = |user, password| {
+        let exchange = ClientExchange::scram_sha_256(credentials(user, password), [2; 32]);
+        Client::new(address).log_in_with(exchange)
+    };
+    await_true("the new password works", || scram("bob", "new") == code::OK);
+    for (user, password) in [("bob", "old"), ("eve", "old"), ("super", "x")] {
+        assert_ne!(scram(user, password), code::OK, "{user}");
+        assert_ne!(Client::new(address).log_in(user, password), code::OK);
+    }
+    assert_ne!(slow.sasl(&answer).0, code::OK);
+    for mut client in former {
+        assert!(client.is_closed());
+    }
+    assert_eq!([ann.get("/"), root.get("/")], [code::OK; 2]);
+    Client::logged_in(address, "ann", "/");
+}
+
+#[test]
+fn a_jaas_file_that_is_being_rewritten_locks_nobody_out() {
+    let (_server, address, dir) = with_jaas_file("");
+    let mut ann = Client::logged_in(address, "ann", "/");
+    let file = dir.path().join("jaas.conf");
+    for (text, problem) in [
+        (Some(""), "it's empty"),
+        (Some("Server {"), "line 1"),
+        (None, "No such file"),
+    ] {
+        text.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text))
+            .unwrap();
+        let line = format!("{}: {problem}", file.display());
+        await_true(&line, || roo_server::testing::has_logged(&line));
+        assert_eq!(ann.get("/"), code::OK);
+        Client::logged_in(address, "ann", "/");
+    }
+    fs::write(&file, "// Nobody may log in.").unwrap();
+    await_true("ann is refused", || {
+        Client::new(address).log_in("ann", "/") != code::OK
+    });
+}

@@ -32,9 +32,11 @@ fn a_restored_server_has_the_data_of_the_snapshot_for_good() {
     let (address, admin) = (server.address, ("127.0.0.1", ports[1]));
     let open = || Session::open(address).unwrap();
     open().create("/old", b"").unwrap();
+    let token = fs::read_to_string(dir.path().join("data/roo.token")).unwrap();
+    let login = format!("Authorization: Bearer {token}\r\n");
     let request = |method, target, body: &[u8]| {
         let stream = TcpStream::connect(admin).unwrap();
-        exchange(stream, method, target, "Authorization: ip\r\n", body)
+        exchange(stream, method, target, &login, body)
     };
     let snapshot = request("GET", "/commands/snapshot", b"");
     open().create("/new", b"").unwrap();

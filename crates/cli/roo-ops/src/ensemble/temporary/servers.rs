@@ -223,7 +223,7 @@ impl Servers {
             return Ok(());
         }
         let admin = server.admin.as_ref();
-        let mut command = server_command(&self.data_dir(id), server.client.number)?;
+        let mut command = server_command(&self.data_dir(id), server.client.number, "*")?;
         command
             .arg("--supervised")
             .args((self.list.len() > 1).then(|| format!("--id={id}")))

@@ -74,7 +74,7 @@ impl FromRequestParts<Arc<ConsoleState>> for Call {
         state: &Arc<ConsoleState>,
     ) -> Result<Self, Problem> {
         let caller = head.extensions.remove::<Arc<Caller>>();
-        let Some((backend, caller)) = state.app.backend().cloned().zip(caller) else {
+        let Some((backend, caller)) = head.extensions.remove::<Backend>().zip(caller) else {
             let text = message!(
                 "error.loading",
                 "The server is still loading its data. Try again in a moment."

@@ -1,6 +1,7 @@
 //! The read-only (GET) routes of the web console's API.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -168,16 +169,12 @@ async fn me(call: Call) -> impl IntoResponse {
     let (admin, session) = (&call.backend.admin, &call.session);
     let member = admin.config.ensemble.as_ref();
     let auth = &admin.config.auth;
-    let has_users = auth
-        .login
-        .as_ref()
-        .is_some_and(|login| !login.users.is_empty());
     let schemes = [
         (
             "digest",
             auth.digest_enabled && session.accepts_digest_login,
         ),
-        (SASL, has_users && auth.has_scheme(SASL)),
+        (SASL, admin.shared.has_passwords() && auth.has_scheme(SASL)),
     ];
     let schemes = schemes.into_iter().filter(|(_, is_on)| *is_on);
     let writing_until = session
@@ -189,6 +186,7 @@ async fn me(call: Call) -> impl IntoResponse {
             ConsoleMode::Read | ConsoleMode::Off => "read",
         },
         "user": session.user,
+        "login_ms": session.login_until.map(|it| it.saturating_duration_since(Instant::now()).as_millis()),
         "needs_login": session.refusal.is_some(),
         "writing_until_at": writing_until,
         "csrf": call.state.sessions.token(session),

@@ -17,9 +17,10 @@ use roo_base::caller::{Denied, network};
 use roo_config::auth::SASL;
 use roo_gateway::Problem;
 use roo_kerberos::constant_time_eq;
-use roo_proto::acl::Id;
+use roo_server::access::login::Proof;
 use roo_server::access::{self, Principal, Refusal, SUPER};
 use roo_server::admin::Admin;
+use roo_server::security::passwords::PasswordLogin;
 use roo_units::message;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -40,8 +41,8 @@ type Secret = [u8; 32];
 /// The server-side state of a session.
 #[derive(Clone, Debug)]
 struct SessionEntry {
-    /// The identities from the user's login; empty for an anonymous session.
-    ids: Vec<Id>,
+    /// Has no identities in an anonymous session.
+    login: Proof,
     network: IpAddr,
     expires_at: Instant,
     writing_until: Option<Instant>,
@@ -123,15 +124,11 @@ impl ConsoleSessions {
     ) -> ConsoleSession {
         let sent_cookie = self.request_cookie(headers);
         let now = Instant::now();
-        let entry = sent_cookie.and_then(|cookie| {
-            let mut entries = self.entries.lock();
-            entries.retain(|_, entry| entry.expires_at > now);
-            entries.get(&hash(&[&cookie])).cloned()
-        });
+        let entry = sent_cookie.and_then(|cookie| self.entry(&cookie));
         let mut principal = authorization::connection_principal(admin, caller, headers);
         authorization::add_ids(
             &mut principal,
-            entry.iter().flat_map(|entry| entry.ids.clone()),
+            entry.iter().flat_map(|entry| entry.login.ids.clone()),
         );
         principal.ids = principal
             .ids
@@ -156,11 +153,26 @@ impl ConsoleSessions {
                 .then(|| self.set_cookie(caller, &cookie)),
             is_signed_out: sent_cookie.is_some() && entry.is_none(),
             login_until: entry
-                .filter(|it| !it.ids.is_empty())
+                .filter(|it| !it.login.ids.is_empty())
                 .map(|it| it.expires_at),
             principal,
             cookie,
         }
+    }
+
+    /// The session with this cookie, unless it has ended.
+    fn entry(&self, cookie: &Secret) -> Option<SessionEntry> {
+        let (now, mut entries) = (Instant::now(), self.entries.lock());
+        entries.retain(|_, entry| {
+            let password = entry.login.password.as_ref();
+            entry.expires_at > now && !password.is_some_and(PasswordLogin::is_revoked)
+        });
+        entries.get(&hash(&[cookie])).cloned()
+    }
+
+    /// Whether the session had a login, which has ended since.
+    pub(super) fn has_ended(&self, session: &ConsoleSession) -> bool {
+        session.login_until.is_some() && self.entry(&session.cookie).is_none()
     }
 
     /// The cookie in a request.
@@ -212,18 +224,18 @@ impl ConsoleSessions {
             );
             return Err(Problem::forbidden(text));
         }
-        let ids = verify_login(admin, session, login)
+        let proof = verify_login(admin, session, login)
             .await
             .map_err(login_problem)?;
         // Issue a fresh cookie, to prevent session fixation.
         let cookie = random()
             .ok_or_else(|| Problem::internal("The server can't generate random numbers."))?;
         self.remove(session);
-        self.insert(&cookie, ids, session.principal.address.ip());
+        self.insert(&cookie, proof, session.principal.address.ip());
         Ok(self.set_cookie(caller, &cookie))
     }
 
-    fn insert(&self, cookie: &Secret, ids: Vec<Id>, from: IpAddr) {
+    fn insert(&self, cookie: &Secret, login: Proof, from: IpAddr) {
         let mut entries = self.entries.lock();
         if entries.len() >= MAX_SESSIONS {
             // Anybody can create anonymous sessions and invent `digest` users, and that must not log
@@ -233,9 +245,9 @@ impl ConsoleSessions {
                 *counts.entry(entry.network).or_default() += 1;
             }
             let oldest = entries.iter().min_by_key(|(_, entry)| {
-                let is_verified = entry.ids.iter().any(|id| id.scheme == SASL);
+                let is_verified = entry.login.ids.iter().any(|id| id.scheme == SASL);
                 (
-                    !entry.ids.is_empty(),
+                    !entry.login.ids.is_empty(),
                     is_verified,
                     Reverse(counts.get(&entry.network)),
                     entry.expires_at,
@@ -246,7 +258,7 @@ impl ConsoleSessions {
             }
         }
         let new = SessionEntry {
-            ids,
+            login,
             network: network(from),
             expires_at: Instant::now() + self.login_duration,
             writing_until: None,
@@ -262,7 +274,11 @@ impl ConsoleSessions {
     pub(super) fn set_write_mode(&self, session: &ConsoleSession, on: bool) -> Option<i64> {
         let hashed = hash(&[&session.cookie]);
         if on && !self.entries.lock().contains_key(&hashed) {
-            self.insert(&session.cookie, Vec::new(), session.principal.address.ip());
+            self.insert(
+                &session.cookie,
+                Proof::default(),
+                session.principal.address.ip(),
+            );
         }
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get_mut(&hashed) {
@@ -303,9 +319,9 @@ async fn verify_login(
     admin: &Admin,
     session: &ConsoleSession,
     login: &Login,
-) -> Result<Vec<Id>, Denied> {
+) -> Result<Proof, Denied> {
     let authenticator = admin.authenticator(session.principal.address.ip());
-    let ids = match login.scheme.as_str() {
+    let proof = match login.scheme.as_str() {
         "digest" if !login.user.is_empty() && !login.user.contains(':') => {
             authenticator
                 .login_with_digest(&format!("{}:{}", login.user, login.password))
@@ -318,7 +334,7 @@ async fn verify_login(
         }
         _ => Err(Denied::WrongCredentials),
     };
-    ids.inspect_err(|denied| {
+    proof.inspect_err(|denied| {
         authenticator.record_failure(*denied);
         tracing::warn!(from = %session.principal.address, "a login to the console has failed");
     })
@@ -326,15 +342,25 @@ async fn verify_login(
 
 #[cfg(test)]
 mod tests {
+    use roo_proto::acl::Id;
+
     use super::*;
 
     #[test]
     fn crowds_without_a_login_do_not_end_logins() {
         let sessions = ConsoleSessions::new(1, WRITE_MODE_DURATION);
         let login = Secret::default();
-        sessions.insert(&login, vec![Id::new(SASL, "ann")], [10, 0, 0, 1].into());
+        let ids = vec![Id::new(SASL, "ann")];
+        sessions.insert(
+            &login,
+            Proof {
+                ids,
+                password: None,
+            },
+            [10, 0, 0, 1].into(),
+        );
         for _ in 0..=MAX_SESSIONS {
-            sessions.insert(&random().unwrap(), Vec::new(), [10, 0, 0, 1].into());
+            sessions.insert(&random().unwrap(), Proof::default(), [10, 0, 0, 1].into());
         }
         let known = sessions.entries.lock();
         assert_eq!(known.len(), MAX_SESSIONS);

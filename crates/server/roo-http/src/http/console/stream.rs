@@ -79,11 +79,6 @@ impl Stream {
         }
         let mut seen = self.node_versions();
         loop {
-            let now = std::time::Instant::now();
-            if session.login_until.is_some_and(|until| until <= now) {
-                self.send("signed-out", "{}").await;
-                return;
-            }
             let overview = call.overview().await;
             if !self.send("ensemble", &overview).await {
                 return;
@@ -99,6 +94,10 @@ impl Stream {
                     return;
                 }
                 let now = self.node_versions();
+                if call.state.sessions.has_ended(session) {
+                    self.send("signed-out", "{}").await;
+                    return;
+                }
                 for kind in changes(seen, now) {
                     let event = json!({ "path": self.path, "kind": kind });
                     if !self.send("node", &event.to_string()).await {

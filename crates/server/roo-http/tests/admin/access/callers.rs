@@ -63,11 +63,7 @@ impl<'d> Caller<'d> {
             self.request(op_code::SET_DATA, &wire::set("/node", b"")),
             self.request(op_code::ADMIN, &list.0),
         ];
-        let login = self.login().unwrap_or_else(|| match self.identity {
-            Identity::Certificate(_) => "x509".into(),
-            _ => "ip".into(),
-        });
-        let login = format!("Authorization: {login}\r\n");
+        let login = self.command_login();
         let command = |method, name: &str, body, done| {
             let response = self.http(method, &format!("/commands/{name}"), &login, body);
             is_allowed(&response, done)
@@ -78,6 +74,7 @@ impl<'d> Caller<'d> {
             // The next check is that the server belongs to an ensemble.
             command("POST", "restore", "", 409),
             command("POST", "shed", r#"{"percentage": 0}"#, 200),
+            command("GET", "dump", "", 200),
         ];
         let login = self.login().map(|it| format!("Authorization: {it}\r\n"));
         let api = |method| {
@@ -87,6 +84,15 @@ impl<'d> Caller<'d> {
         };
         let api = vec![api("GET"), api("PUT")];
         [client, admin, self.console(), api, vec![self.peer()]]
+    }
+
+    /// The header with which the caller logs in for an admin command.
+    pub(super) fn command_login(&self) -> String {
+        let login = self.login().unwrap_or_else(|| match self.identity {
+            Identity::Certificate(_) => "x509".into(),
+            _ => "ip".into(),
+        });
+        format!("Authorization: {login}\r\n")
     }
 
     fn login(&self) -> Option<String> {
@@ -190,46 +196,48 @@ impl<'d> Caller<'d> {
         exchange(stream, method, target, &headers, body.as_bytes())
     }
 
-    fn console(&self) -> Vec<bool> {
-        let get = |call: &str, headers: &str| {
-            self.http("GET", &format!("/console/api/{call}"), headers, "")
-        };
-        let post = |call: &str, headers: &str, body: Value| {
-            self.http(
-                "POST",
-                &format!("/console/api/{call}"),
-                headers,
-                &body.to_string(),
-            )
-        };
+    pub(super) fn console_get(&self, call: &str, headers: &str) -> Response {
+        self.http("GET", &format!("/console/api/{call}"), headers, "")
+    }
+
+    fn console_post(&self, call: &str, headers: &str, body: &Value) -> Response {
+        let target = format!("/console/api/{call}");
+        self.http("POST", &target, headers, &body.to_string())
+    }
+
+    /// The headers with which the caller uses the console, after it has tried to log in.
+    pub(super) fn console_login(&self) -> String {
         let headers_after = |response: &Response| {
             let (cookie, _) = response.header("set-cookie")?.split_once(';')?;
             let cookie = format!("Cookie: {cookie}\r\n");
-            let me: Value = serde_json::from_str(get("me", &cookie).text()).unwrap();
+            let me: Value = serde_json::from_str(self.console_get("me", &cookie).text()).unwrap();
             Some(format!(
                 "{cookie}X-CSRF-Token: {}\r\n",
                 me["csrf"].as_str()?
             ))
         };
-        let mut headers = headers_after(&get("me", "")).unwrap();
-        let login = match self.identity {
-            Identity::Digest(user, password) => Some(("digest", user, password)),
-            Identity::Jaas(user, password) => Some(("sasl", user, password)),
-            _ => None,
+        let headers = headers_after(&self.console_get("me", "")).unwrap();
+        let (scheme, user, password) = match self.identity {
+            Identity::Digest(user, password) => ("digest", user, password),
+            Identity::Jaas(user, password) => ("sasl", user, password),
+            _ => return headers,
         };
-        if let Some((scheme, user, password)) = login {
-            let login = json!({ "scheme": scheme, "user": user, "password": password });
-            headers = headers_after(&post("login", &headers, login)).unwrap_or(headers);
-        }
-        assert_eq!(post("writing", &headers, json!({ "on": true })).status, 200);
-        let read = get("tree?path=/node", &headers);
+        let login = json!({ "scheme": scheme, "user": user, "password": password });
+        headers_after(&self.console_post("login", &headers, &login)).unwrap_or(headers)
+    }
+
+    fn console(&self) -> Vec<bool> {
+        let headers = self.console_login();
+        let post = |call, body: Value| self.console_post(call, &headers, &body);
+        assert_eq!(post("writing", json!({ "on": true })).status, 200);
+        let read = self.console_get("tree?path=/node", &headers);
         let node: Value = serde_json::from_slice(&read.body).unwrap_or_default();
         let revision = node["stat"]["revision"].as_str().unwrap_or("0-0-0");
         let set = json!({ "path": "/node", "revision": revision, "data": "" });
         vec![
             is_allowed(&read, 200),
-            is_allowed(&post("tree/set", &headers, set), 200),
-            is_allowed(&post("backups/save", &headers, json!({})), 200),
+            is_allowed(&post("tree/set", set), 200),
+            is_allowed(&post("backups/save", json!({})), 200),
         ]
     }
 

@@ -9,13 +9,14 @@ use base64::prelude::BASE64_STANDARD;
 use roo_config::auth::SASL;
 use roo_sasl::jaas::Login;
 use roo_server::security::login_throttle::DELAY;
+use roo_testkit::http::try_exchange;
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{SHORT_TIMEOUT, WAIT_TIMEOUT, await_true};
 use roo_testkit::wire::{op, set};
 use serde_json::{Value, json};
 
 use super::{api, assert_refused};
-use crate::client::{Server, await_log, connect, large_data};
+use crate::client::{Server, await_log, connect, large_data, write_jaas_file};
 
 /// Opens a stream, and returns what follows the head.
 fn stream(address: SocketAddr, target: &str, headers: &str) -> BufReader<TcpStream> {
@@ -433,4 +434,35 @@ fn passwords_cannot_be_guessed() {
     assert_eq!(ask("right").status, 200);
     let opened = Socket::open(&server).call(&json!({"login": "ann:right"}));
     assert!(opened["error"].is_null() && began.elapsed() >= 2 * DELAY);
+}
+
+#[test]
+fn a_password_that_leaves_the_jaas_file_ends_its_watches_and_sessions() {
+    let server = Server::with_jaas_file(&["ann", "eve"]);
+    let basic = |login| format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(login));
+    let [mut anns, mut eves] = ["ann:x", "eve:x"].map(|login| {
+        let mut watch = stream(server.address, "/v1/watch/a", &basic(login));
+        event(&mut watch);
+        let mut socket = Socket::open(&server);
+        socket.call(&json!({ "login": login }));
+        (watch, socket)
+    });
+    write_jaas_file(server.dir.path(), &["ann"]);
+    await_true("the password is refused", || {
+        let stream = connect(server.address);
+        // The connection may end together with the login.
+        try_exchange(stream, "GET", "/v1/whoami", &basic("eve:x"), b"")
+            .is_ok_and(|it| it.status == 401)
+    });
+    let create = |path| json!({"id": 1, "op": "create", "path": path});
+    eves.1.send(&create("/eve"));
+    assert_eq!(anns.1.call(&create("/a"))["result"]["path"], "/a");
+    assert_eq!(event(&mut anns.0)["event"], "created");
+    for mut ended in [eves.0, eves.1.0] {
+        let mut rest = Vec::new();
+        // The connection may be reset.
+        let _ = ended.read_to_end(&mut rest);
+        assert!(!String::from_utf8_lossy(&rest).contains("path"), "{rest:?}");
+    }
+    assert_eq!(server.get("/v1/nodes/eve").status, 404);
 }

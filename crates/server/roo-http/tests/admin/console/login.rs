@@ -1,5 +1,6 @@
 //! Logins, and the switch for changes.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Instant;
 
 use roo_config::admin::ConsoleMode;
@@ -8,11 +9,12 @@ use roo_proto::op_code;
 use roo_sasl::jaas::Login;
 use roo_server::security::login_throttle::DELAY;
 use roo_testkit::text::assert_contains;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire;
 use serde_json::json;
 
 use super::Browser;
-use crate::client::Server;
+use crate::client::{Server, connect, write_jaas_file};
 
 #[test]
 fn a_login_gives_an_identity_until_the_logout() {
@@ -170,4 +172,32 @@ fn findings_need_a_login_and_never_name_unknown_keys() {
     assert_eq!(shown["state"], "yellow");
     assert_eq!(shown["findings"], json!([]));
     assert!(shown["hidden_problems"].as_u64() >= Some(1), "{shown}");
+}
+
+#[test]
+fn an_open_page_learns_that_its_login_has_ended() {
+    let endings: [fn(&Browser<'_>); 2] = [
+        |browser| assert_eq!(browser.post("logout", &json!({})).status, 204),
+        |browser| drop(write_jaas_file(browser.server.dir.path(), &["ann"])),
+    ];
+    for end_login in endings {
+        let server = Server::with_jaas_file(&["ann", "eve"]);
+        let [ann, eve] = ["ann", "eve"].map(|user| {
+            let mut browser = Browser::open(&server);
+            assert_eq!(browser.log_in(SASL, user, "x"), 204);
+            browser
+        });
+        let mut page = connect(server.address);
+        let head = "GET /console/api/stream HTTP/1.1\r\nHost: localhost";
+        write!(page, "{head}\r\n{}\r\n", eve.headers).unwrap();
+        let lines = BufReader::new(page).lines().map(Result::unwrap);
+        let mut events = lines.filter(|it| it.starts_with("event: "));
+        assert_eq!(events.next().unwrap(), "event: ensemble");
+        end_login(&eve);
+        await_true("the page is told", || {
+            events.next().unwrap() == "event: signed-out"
+        });
+        assert_eq!(eve.get("me")["user"], json!(null));
+        assert_eq!(ann.get("me")["user"], "sasl:ann");
+    }
 }

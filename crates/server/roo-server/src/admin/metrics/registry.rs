@@ -86,6 +86,7 @@ impl Metric {
                     Reading::Summary(measured.summary.tally(), Some(measured)),
                 );
             }
+            Source::Namespaces if !sample.shows_top_level_names() => {}
             Source::Namespaces => {
                 let namespaces = stats.write_per_namespace.lock();
                 let to_tally =

@@ -9,9 +9,13 @@ use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use roo_config::ServerConfig;
+use roo_config::metrics::MetricsProvider;
+use roo_proto::acl::PERM_READ;
 use roo_proto::ids::{ServerId, Time};
+use roo_proto::path::{QUOTA, parent};
 use roo_proto::quota::StatsTrack;
 use roo_replica::{Replica, Role};
+use roo_state::state::State;
 use roo_status::expiration::own_certificate_ms;
 use roo_status::status::TreeMemory;
 use roo_store::disk::Space;
@@ -42,6 +46,8 @@ pub(super) struct MetricsSample<'a> {
     pub(super) is_out_of_touch: bool,
     /// `None` if the state is locked.
     pub(super) tree: Option<Tree>,
+    /// Whether the operator has asked for metrics, which then have names that ACLs protect.
+    shows_all_names: bool,
     pub(super) watches: Option<usize>,
     pub(super) replica: ReplicaSample,
     pub(super) replica_delay: Duration,
@@ -59,6 +65,8 @@ pub(super) struct Tree {
     pub(super) longest_sequence: u64,
     pub(super) sessions: usize,
     pub(super) quotas: Vec<Quota>,
+    /// Whether everybody may list the top-level nodes.
+    is_root_public: bool,
 }
 
 /// A node with a quota. Limits are -1 if they aren't set.
@@ -86,6 +94,9 @@ impl<'a> MetricsSample<'a> {
         let shared = &*metrics.shared;
         let (role, role_since) = *shared.ensemble.role.lock();
         let replica_sample = replica.refresh(&shared.inbox);
+        // Compat: C-211 in differences.md: Apache's metrics always have these names.
+        let shows_all_names = metrics.config.metrics.provider == MetricsProvider::Prometheus
+            || shared.config.lock().allows_word("mntr");
         Self {
             shared,
             config: &metrics.config,
@@ -94,7 +105,8 @@ impl<'a> MetricsSample<'a> {
             role,
             role_since,
             is_out_of_touch: shared.ensemble.is_out_of_touch.load(Ordering::Relaxed),
-            tree: tree(shared, &metrics.config),
+            tree: tree(shared, &metrics.config, shows_all_names),
+            shows_all_names,
             watches: watches(shared),
             replica: replica_sample,
             replica_delay: replica.delay,
@@ -102,6 +114,10 @@ impl<'a> MetricsSample<'a> {
             health: shared.health.lock().clone(),
             disk: shared.disk_usage.get(),
         }
+    }
+
+    pub(super) fn shows_top_level_names(&self) -> bool {
+        self.shows_all_names || self.tree.as_ref().is_some_and(|it| it.is_root_public)
     }
 
     pub(super) fn quotas(&self, value: fn(&Quota) -> i64) -> Vec<(String, Value)> {
@@ -203,12 +219,29 @@ impl<'a> MetricsSample<'a> {
     }
 }
 
-fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
+/// Whether everybody may list a node, and all nodes above it.
+fn is_public(state: &State, path: &str) -> bool {
+    let (tree, node) = (&state.tree, state.tree.find(path));
+    let mut nodes = std::iter::successors(node, |it| tree.parent(*it));
+    node.is_some() && nodes.all(|it| state.permits(tree.acl_id(it), PERM_READ, &[]))
+}
+
+/// A label for a quota that doesn't reveal its path, if ACLs hide that. Alerts keep working with it.
+fn protected_label(state: &State, path: &str, number: usize) -> Option<String> {
+    let quota = format!("{QUOTA}{path}");
+    let is_protected = [path, &quota]
+        .iter()
+        .all(|it| !is_public(state, parent(it)));
+    is_protected.then(|| format!("protected_{number}"))
+}
+
+fn tree(shared: &Shared, config: &ServerConfig, shows_all_names: bool) -> Option<Tree> {
     let state = shared.state.read_within(SAMPLE_TIMEOUT)?;
-    let quota = |(path, limits, usage): (&str, StatsTrack, StatsTrack)| {
+    let quota = |(number, (path, limits, usage)): (usize, (&str, StatsTrack, StatsTrack))| {
         let hard_or_soft = |hard: i64, soft: i64| if hard >= 0 { hard } else { soft };
+        let protected = protected_label(&state, path, number).filter(|_| !shows_all_names);
         Quota {
-            name: path.trim_start_matches('/').to_owned(),
+            name: protected.unwrap_or_else(|| path.trim_start_matches('/').to_owned()),
             max_bytes: hard_or_soft(limits.bytes_hard_limit(), limits.bytes()),
             bytes: usage.bytes(),
             max_count: hard_or_soft(limits.count_hard_limit(), limits.count()),
@@ -227,7 +260,8 @@ fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
             .longest_sequence()
             .map_or(0, |(_, used)| used.into()),
         sessions: state.sessions().len(),
-        quotas: state.quota_usages().map(quota).collect(),
+        quotas: state.quota_usages().enumerate().map(quota).collect(),
+        is_root_public: is_public(&state, "/"),
     })
 }
 

@@ -113,6 +113,12 @@ impl Identity {
         exchange.step(token)
     }
 
+    /// Whether the SASL exchange has compared `user` with the password that `server` has.
+    pub(crate) fn has_used_password_of(&self, server: &SaslServer, user: &str) -> bool {
+        let used = self.sasl.as_ref().map(|it| it.users().password(user));
+        used == Some(server.users().password(user))
+    }
+
     /// The client's tenants, as of the last [`Self::update_membership`].
     pub(crate) fn membership(&self) -> Option<&Membership> {
         self.membership.as_deref()
