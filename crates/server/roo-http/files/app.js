@@ -32,6 +32,10 @@ const ROUTES = [...PAGES, ['server', null, serverPage]];
 const THEMES = { '': t('Theme: auto'), light: t('Theme: light'), dark: t('Theme: dark') };
 /** A busy node may change far more often than anybody can read. */
 const FASTEST_MS = 1000;
+/** The key that tells the page after a reload that its login has expired. */
+const EXPIRED = 'expired';
+/** Browsers run a timer at once if its delay is longer. */
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 const app = {
   me: null,
@@ -61,7 +65,11 @@ let pageName = null;
 let isScheduled = false;
 let waiting = [];
 let problem = null;
-let hasExpired = false;
+let hasExpired = sessionStorage.getItem(EXPIRED) !== null;
+sessionStorage.removeItem(EXPIRED);
+let loginTimer = null;
+/** Tells the other tabs when a login begins or ends. In the background, they get no events from the server. */
+const tabs = new BroadcastChannel('login');
 let wantsLogin = false;
 let shownAt = 0;
 let isMenuOpen = false;
@@ -72,7 +80,10 @@ function render() {
   // A page that nobody sees isn't drawn.
   requestAnimationFrame(() => {
     isScheduled = false;
-    show(document.querySelector('#app'), layout());
+    const root = document.querySelector('#app');
+    // After `forget`, the page stays empty.
+    if (!root) return;
+    show(root, layout());
     const name = app.me?.ensemble ?? 'RooKeeper';
     const sign = app.ensemble?.state === 'red' ? '⚠ ' : '';
     document.title = `${sign}${page ? `${page.title()} · ` : ''}${name}`;
@@ -194,7 +205,7 @@ function layout() {
       pageName &&
         app.ensemble?.state === 'red' &&
         note('error', paragraph(app.ensemble.summary), h.a({ href: '#/' }, t('See why'))),
-      needsLogin() || wantsLogin ? loginForm(app.me, hasExpired, start) : page?.view(),
+      needsLogin() || wantsLogin ? loginForm(app.me, hasExpired, loggedIn) : page?.view(),
     ),
   ];
 }
@@ -309,8 +320,8 @@ function foot() {
   };
   const logOut = async () => {
     await post('logout').catch(() => {});
-    app.me.user = null;
-    start();
+    tabs.postMessage('ended');
+    forget();
   };
   const turnMenu = () => {
     isMenuOpen = !isMenuOpen;
@@ -415,15 +426,29 @@ function onNode({ path }) {
   shownAt = Date.now();
 }
 
+/** Drops all that was loaded for a user. Only a new document is sure to keep nothing in a cache, dialog or request. */
+function forget() {
+  document.body.replaceChildren();
+  document.title = '';
+  location.reload();
+}
+
+function expire() {
+  sessionStorage.setItem(EXPIRED, '');
+  forget();
+}
+
 /** Finds out who the user is, and whether a login has ended. */
 async function identify() {
-  const user = app.me?.user;
-  app.me = await get('me');
-  session.csrf = app.me.csrf;
-  if (app.me.user !== user) app.events.renew();
-  if (!user || app.me.user) return;
-  hasExpired = true;
-  if (!needsLogin()) toast(t('Your login has expired'), t('Log in'), app.logIn);
+  const [before, me] = [app.me, await get('me')];
+  // Each login has its own token.
+  const isOther = me.user !== before?.user || (before.login_ms !== null && me.csrf !== before.csrf);
+  if (before?.user && isOther) (me.user ? forget : expire)();
+  app.me = me;
+  session.csrf = me.csrf;
+  if (isOther) app.events.renew();
+  clearTimeout(loginTimer);
+  if (me.login_ms !== null && me.login_ms <= LONGEST_TIMER_MS) loginTimer = setTimeout(expire, me.login_ms);
 }
 
 /** Servers forget logins when they restart. */
@@ -438,11 +463,12 @@ async function reconnect() {
 }
 
 async function signedOut() {
-  const user = app.me?.user;
-  if (!user) return;
-  await identify().catch(() => {});
-  if (app.me.user !== user && !needsLogin()) page?.refresh();
-  render();
+  if (app.me?.user) await identify().catch(() => {});
+}
+
+function loggedIn() {
+  tabs.postMessage('tried');
+  start();
 }
 
 async function start() {
@@ -451,6 +477,7 @@ async function start() {
     problem = null;
     hasExpired &&= app.me.user === null;
     navigate();
+    if (hasExpired && !needsLogin()) toast(t('Your login has expired'), t('Log in'), app.logIn);
   } catch (error) {
     problem = error;
   }
@@ -470,6 +497,12 @@ app.events = new Events({
   back: reconnect,
 });
 session.onSignedOut = signedOut;
+tabs.onmessage = ({ data }) => {
+  if (data === 'ended' && app.me?.user) expire();
+  else if (app.me) reconnect();
+};
+// The browser may have kept this page while its login ended.
+addEventListener('pageshow', (event) => event.persisted && app.me?.user && forget());
 addEventListener('hashchange', navigate);
 addEventListener('keydown', onKey);
 setInterval(tick, 1000);

@@ -43,6 +43,48 @@ export default {
     await secret.waitFor({ state: 'detached' });
   },
 
+  async 'nothing that was loaded for a user outlives the login'({ page, open, address, watch }) {
+    const id = `ann:${createHash('sha1').update('ann:secret').digest('base64')}`;
+    const acl = [{ scheme: 'digest', id, permissions: 'cdrwa' }];
+    const headers = { 'Content-Type': 'application/json', Authorization: 'digest ann:secret' };
+    for (const [method, path, text] of [
+      ['POST', 'vault', ''],
+      ['POST', 'vault/hidden-name', ''],
+      ['POST', 'vault/gone', 'hidden-value'],
+      ['DELETE', 'vault/gone'],
+    ]) {
+      const body = method === 'POST' ? JSON.stringify({ text, acl }) : null;
+      const done = await fetch(new URL(`/v1/nodes/${path}`, address), { method, headers, body });
+      assert(done.ok, await done.text());
+    }
+    const isClean = (tab) =>
+      tab.waitForFunction(
+        () => document.querySelector('main h1') && !/hidden-(name|value)/.test(document.documentElement.outerHTML),
+        null,
+        { polling: 100 },
+      );
+    await open('#/tree/vault/gone');
+    await button(page.locator('.side'), 'Log in').click();
+    await logIn(page, 'secret');
+    await page.getByText('hidden-value').first().waitFor();
+    await page.getByLabel('Go to a path').fill('/vault/');
+    await page.locator('#paths option[value="/vault/hidden-name"]').waitFor({ state: 'attached' });
+    const tab = await page.context().newPage();
+    watch(tab);
+    await tab.goto(`${address}#/tree/vault/gone`);
+    await tab.getByText('hidden-value').first().waitFor();
+    // A tab in the background gets no events from the server.
+    await tab.evaluate(() => {
+      Object.defineProperty(document, 'hidden', { value: true });
+      document.dispatchEvent(new Event('visibilitychange'));
+    });
+    await button(page.locator('.side'), 'Log out').click();
+    await button(page.locator('.side'), 'Log in').waitFor();
+    await isClean(page);
+    await isClean(tab);
+    await tab.close();
+  },
+
   async 'a login ends by itself'({ page, open, ask, other }) {
     if (!other) return;
     await open('#/tree/private', other);
