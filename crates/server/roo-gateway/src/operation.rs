@@ -189,8 +189,9 @@ impl Operation {
             }
             Self::Create(node) => node.create(client).await?,
             Self::CreateWithParents(node) => {
-                client.create_parents(&node.path).await?;
-                node.create(client).await?
+                let create = client.create_with_parents(&node.path, node.data, node.options);
+                let created = Box::pin(create).await?;
+                Outcome::Created(created.path, created.stat)
             }
             Self::Set(set) => {
                 let stat = client.set(&set.path, set.data, set.version).await?;

@@ -393,6 +393,27 @@ fn the_description_names_every_operation() {
 }
 
 #[test]
+fn new_parents_get_the_acl_of_their_node() {
+    let server = api();
+    let ann = format!(
+        "Authorization: Basic {}\r\n",
+        BASE64_STANDARD.encode("ann:secret")
+    );
+    let body = br#"{"acl":[{"scheme":"auth","id":"","permissions":"r"}]}"#;
+    let target = "/v1/nodes/ads/db/password?parents=true";
+    assert_eq!(
+        server
+            .send("POST", target, &format!("{JSON}{ann}"), body)
+            .status,
+        201
+    );
+    for node in ["/v1/nodes/ads", "/v1/nodes/ads/db"] {
+        assert_eq!(server.get(node).status, 403, "{node}");
+        assert_eq!(server.request("GET", node, &ann).status, 200, "{node}");
+    }
+}
+
+#[test]
 fn put_creates_parents_if_asked() {
     let server = Server::start(|_| {});
     let put = |query| {
