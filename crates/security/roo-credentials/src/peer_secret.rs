@@ -13,19 +13,22 @@ pub const MAX_KEYS: usize = 4;
 /// The content of a `roo.secret` file. Two servers need only one line in common, so the secret can
 /// be replaced one server at a time.
 #[derive(Clone)]
-pub struct Secret(Vec<Vec<u8>>);
+pub struct Secret {
+    keys: Vec<Vec<u8>>,
+    heading: Option<Vec<u8>>,
+}
 
 /// Why a text doesn't contain a valid secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// All lines are empty.
-    #[error("the file is empty")]
+    /// All lines are empty or comments.
+    #[error("the file is empty, or has only comments (lines that start with #)")]
     Empty,
     /// The secret is too short and could be guessed.
     #[error("a secret has {0} characters, at least {MIN_CHARACTERS} are required")]
     Short(usize),
     /// The text is too long to be a secret file.
-    #[error("the file has more than {MAX_KEYS} lines")]
+    #[error("the file has more than {MAX_KEYS} secrets")]
     Long,
 }
 
@@ -36,14 +39,17 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// Parses the text of a file. Ignores empty lines, and spaces around a secret.
+    /// Parses the text of a file. Ignores empty lines, comments, and spaces around a secret.
     ///
     /// # Errors
     ///
     /// See [`SecretError`].
     pub fn parse(text: &str) -> Result<Self, SecretError> {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-        let keys: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+        let lines = lines.filter(|line| !line.is_empty());
+        let is_comment = |line: &&str| line.starts_with('#');
+        let heading = lines.clone().next().filter(is_comment);
+        let keys: Vec<&str> = lines.filter(|line| !is_comment(line)).collect();
         if keys.is_empty() {
             return Err(SecretError::Empty);
         }
@@ -55,18 +61,32 @@ impl Secret {
         {
             return Err(SecretError::Short(short));
         }
-        Ok(Self(keys.into_iter().map(|key| key.into()).collect()))
+        let heading = heading.filter(|it| it.chars().count() >= MIN_CHARACTERS);
+        Ok(Self {
+            keys: keys.into_iter().map(Vec::from).collect(),
+            heading: heading.map(Vec::from),
+        })
+    }
+
+    /// A comment in the first line that is as long as a secret. Version 0.6.0 derives the passwords of
+    /// sessions from it, so they must stay valid. It proves nothing else.
+    #[must_use]
+    pub fn heading(&self) -> Option<&[u8]> {
+        self.heading.as_deref()
     }
 
     /// The secrets in the file, one per line.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().map(Vec::as_slice)
+        self.keys.iter().map(Vec::as_slice)
     }
 
     /// The secrets for which `keep` returns true; `None` if there are none.
     pub fn filter(&self, keep: impl Fn(&[u8]) -> bool) -> Option<Self> {
-        let kept: Vec<_> = self.keys().filter(|key| keep(key)).map(Vec::from).collect();
-        (!kept.is_empty()).then_some(Self(kept))
+        let keys: Vec<_> = self.keys().filter(|key| keep(key)).map(Vec::from).collect();
+        (!keys.is_empty()).then_some(Self {
+            keys,
+            heading: None,
+        })
     }
 
     /// Generates a random secret, as the text of a file.
@@ -101,6 +121,22 @@ mod tests {
         assert_eq!(generated.len(), 65);
         assert_ne!(generated, Secret::generate().unwrap());
         assert!(Secret::parse(&generated).is_ok());
+    }
+
+    #[test]
+    fn comments_are_no_secrets() {
+        const COMMENT: &str = "# Managed by the platform team, do not edit";
+        for (text, heading) in [
+            (format!("{COMMENT}\n{KEY}\n"), Some(COMMENT)),
+            (format!("\u{feff}\r\n  {COMMENT}\r\n{KEY}"), Some(COMMENT)),
+            (format!("{KEY}\n{COMMENT}\n#{KEY}\n"), None),
+            ("# short\n".repeat(9) + KEY, None),
+        ] {
+            let secret = Secret::parse(&text).unwrap();
+            assert_eq!(Vec::from_iter(secret.keys()), [KEY.as_bytes()], "{text}");
+            assert_eq!(secret.heading(), heading.map(str::as_bytes), "{text}");
+        }
+        assert_eq!(Secret::parse(COMMENT).unwrap_err(), SecretError::Empty);
     }
 
     #[test]

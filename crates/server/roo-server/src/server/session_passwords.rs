@@ -77,6 +77,7 @@ impl SessionPasswords {
                 .iter()
                 .chain(&own)
                 .flat_map(Secret::keys)
+                .chain(shared.as_ref().and_then(Secret::heading))
                 .map(Vec::from)
                 .collect();
             it.is_configured_usable = is_usable;
@@ -156,6 +157,21 @@ mod tests {
             });
             assert_eq!(found, expected, "{keys:?}");
         }
+    }
+
+    #[test]
+    fn a_comment_above_the_secret_keeps_old_sessions_but_gives_no_new_passwords() {
+        let (comment, key) = (
+            "# Managed by the platform team, do not edit",
+            "k".repeat(32),
+        );
+        let config = from_arguments(&["dataDir=/nowhere", "secretSessionPasswords=true"]).unwrap();
+        let (disk, path) = (SimDisk::new(), config.data_dir.join(SECRET_FILE));
+        disk.create_dir_all(&config.data_dir).unwrap();
+        small_file::replace(&disk, &path, format!("{comment}\n{key}\n").as_bytes()).unwrap();
+        let passwords = SessionPasswords::load(&config, &disk, None, false).unwrap();
+        let secrets = vec![key.into_bytes(), comment.into()];
+        assert_eq!(passwords.secrets.take_change(), Some((secrets, true)));
     }
 
     #[test]
