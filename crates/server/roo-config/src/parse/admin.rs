@@ -15,6 +15,10 @@ impl Settings {
     /// Reads the settings of the admin server.
     pub(super) fn admin(&mut self) -> ConfigResult<AdminConfig> {
         let mut admin = AdminConfig::read(&self.values)?;
+        if admin.api == Some(false) && admin.api_secure_port.is_some() {
+            let text = "admin.api.securePort stays closed, because admin.api.enabled=false turns the API off on all ports; remove one of these settings";
+            self.warnings.push(text.into());
+        }
         if !admin.is_enabled {
             return Ok(admin);
         }

@@ -120,10 +120,6 @@ pub(super) fn open_api(
         return Ok(None);
     };
     if config.admin.api == Some(false) {
-        tracing::warn!(
-            "admin.api.securePort stays closed, because admin.api.enabled=false turns the API off \
-             on all ports; remove one of these settings"
-        );
         return Ok(None);
     }
     let address = SocketAddr::new(secure.ip(), port);
