@@ -65,9 +65,12 @@ fn is_jvm_option(arg: &str) -> bool {
         "-Dcom.sun.management.",
         JAVA_COMMAND,
     ];
-    // An options file may contain ZooKeeper settings, so it must not be ignored silently.
-    let is_options_file = arg.starts_with("-XX:VMOptionsFile");
-    arg == "-server" || (prefixes.iter().any(|it| arg.starts_with(it)) && !is_options_file)
+    // An options file may contain settings, and so may a quoted "$JVMFLAGS".
+    let may_set_keys = arg.starts_with("-XX:VMOptionsFile")
+        || ["Dzookeeper.", "Djava.security.", "Djavax.net."]
+            .iter()
+            .any(|it| arg.contains(it));
+    arg == "-server" || (prefixes.iter().any(|it| arg.starts_with(it)) && !may_set_keys)
 }
 
 #[cfg(test)]
@@ -100,5 +103,11 @@ mod tests {
             let found = translate(Some(called.as_ref()), words).join(" ".as_ref());
             assert_eq!(found, expected, "{called}");
         }
+    }
+
+    #[test]
+    fn a_setting_is_not_dropped_with_an_option_for_the_jvm() {
+        let words = vec!["server".into(), "-Xmx1g -Dzookeeper.sslQuorum=true".into()];
+        assert_eq!(translate(None, words.clone()), words);
     }
 }

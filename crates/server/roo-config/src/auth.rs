@@ -9,7 +9,7 @@ use roo_proto::acl::Id;
 use roo_sasl::jaas::Login;
 use roo_sasl::principal::parse_rules;
 
-use super::read::{Expected, Read, file, flag, list, text_or_none};
+use super::read::{Expected, Read, file, flag, list, lower_case_flag, text_or_none};
 use super::table::settings;
 
 /// The authentication scheme of clients that log in with SASL.
@@ -99,9 +99,9 @@ settings! {
         "security.auth_to_local" => name_rules: String = "DEFAULT".into(), rules, "DEFAULT";
         /// Removes the host from the names of Kerberos clients: `hbase/host1@REALM` becomes
         /// `hbase@REALM`.
-        "kerberos.removeHostFromPrincipal" => removes_host: bool = false, flag;
+        "kerberos.removeHostFromPrincipal" => removes_host: bool = false, lower_case_flag;
         /// Removes the realm from the names of Kerberos clients: `alice@REALM` becomes `alice`.
-        "kerberos.removeRealmFromPrincipal" => removes_realm: bool = false, flag;
+        "kerberos.removeRealmFromPrincipal" => removes_realm: bool = false, lower_case_flag;
         /// File with the default Kerberos realm, instead of `/etc/krb5.conf`.
         "java.security.krb5.conf" => krb5_conf: Option<PathBuf> = None, file, "none";
         /// Default Kerberos realm, instead of the one in that file.

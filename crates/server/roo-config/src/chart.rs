@@ -28,7 +28,7 @@ fn rule(key: &Key) -> Option<String> {
     let fields =
         |expected: &str, pattern: &str| format!("expected: '{expected}', pattern: '^({pattern})$'");
     if matches!(key.default, "yes" | "no") {
-        return Some(fields("yes or no", "(?i)yes|no"));
+        return Some(fields("yes or no", "yes|no"));
     }
     let expected = match key.name {
         // A pod can't write to a relative path.

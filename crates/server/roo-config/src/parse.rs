@@ -148,8 +148,13 @@ impl Settings {
         self.from_file = true;
         self.values.file_name = Some(origin.to_owned());
         let mut seen = BTreeMap::new();
+        let text = properties::text(bytes);
         for property in found {
             let origin = format!("{origin}:{}", property.line);
+            if let Some(warning) = protection::ineffective_line(&property, &text) {
+                self.warnings.push(format!("{origin}: {warning}"));
+                continue;
+            }
             if property.key.contains(|c: char| c.is_control() && c != '\t') {
                 let problem = "expected KEY=VALUE, but the line isn't text";
                 return Err(ConfigError::at(origin, problem));
@@ -184,7 +189,7 @@ impl Settings {
     /// Reads the arguments `PORT DATADIR [tickTime] [maxClientCnxns]`.
     ///
     /// # Errors
-    /// When there are too many arguments.
+    /// When there are too many arguments, or one is a mistyped flag.
     pub fn bare_arguments(&mut self, arguments: &[String]) -> ConfigResult<()> {
         if let Some(extra) = arguments.get(4) {
             return Err(ConfigError::expected(
@@ -193,6 +198,12 @@ impl Settings {
                 None,
                 "PORT DATADIR [tickTime] [maxClientCnxns]",
             ));
+        }
+        if let Some(problem) = arguments
+            .iter()
+            .find_map(|it| java_flags::mistyped(it, None))
+        {
+            return Err(ConfigError::at("arguments", problem));
         }
         self.apply_java_flags();
         let names = ["clientPort", "dataDir", "tickTime", "maxClientCnxns"];
@@ -285,7 +296,9 @@ impl Settings {
         }
     }
 
-    fn text(&self, name: &str) -> Option<&str> {
+    /// The value of a key in the settings read so far.
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<&str> {
         self.values.text(name)
     }
 
@@ -571,14 +584,15 @@ fn properties_in(origin: &str, bytes: &[u8]) -> ConfigResult<Vec<properties::Pro
 /// A warning about a dubious value that is accepted anyway.
 fn value_warning(name: &str, value: &str) -> Option<String> {
     let key = keys::find(name)?;
-    let is_word = ["yes", "no"]
-        .iter()
-        .any(|word| value.eq_ignore_ascii_case(word));
-    if matches!(key.default, "yes" | "no") && !is_word {
+    if matches!(key.default, "yes" | "no") && !matches!(value, "yes" | "no") {
         let default = key.default;
         return Some(format!(
             "expected yes or no; the default, {default}, applies"
         ));
+    }
+    if name.starts_with("kerberos.remove") && value.eq_ignore_ascii_case("true") && value != "true"
+    {
+        return Some("expected true in lower case; the default, false, applies".into());
     }
     if value.contains("${") {
         return Some("variables are not replaced in this file".into());

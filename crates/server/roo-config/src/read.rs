@@ -58,9 +58,15 @@ pub(crate) fn flag(text: &str, _: bool) -> Read<bool> {
     one_of([("true", true), ("false", false)])(&text.to_ascii_lowercase(), false)
 }
 
-/// `yes` or `no`. As in Apache's server, anything else leaves the default, here with a warning.
+/// Like [`flag`], for the keys that Apache's server only turns on for `true` in lower case.
+pub(crate) fn lower_case_flag(text: &str, default: bool) -> Read<bool> {
+    flag(text, default).map(|_| text == "true")
+}
+
+/// `yes` or `no`, in lower case. As in Apache's server, anything else leaves the default, here with
+/// a warning.
 pub(crate) fn yes_or_no(text: &str, default: bool) -> Read<bool> {
-    Ok(match text.to_ascii_lowercase().as_str() {
+    Ok(match text {
         "yes" => true,
         "no" => false,
         _ => default,

@@ -28,7 +28,7 @@ keys:
   largeRequestMaxBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   multiRead.maxOps: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   multiRead.maxResponseBytes: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
-  skipACL: {expected: 'yes or no', pattern: '^((?i)yes|no)$'}
+  skipACL: {expected: 'yes or no', pattern: '^(yes|no)$'}
   extendedTypesEnabled: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   emulate353TTLNodes: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   enforceQuota: {expected: 'true or false', pattern: '^((?i)true|false)$'}
@@ -43,7 +43,7 @@ keys:
   snapSizeLimitInKb: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   txnLogSizeLimitInKb: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   preAllocSize: {expected: 'a whole number, at most 16777216', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', max: 16777216}
-  forceSync: {expected: 'yes or no', pattern: '^((?i)yes|no)$'}
+  forceSync: {expected: 'yes or no', pattern: '^(yes|no)$'}
   fsync.warningthresholdms: {expected: 'a whole number, at least 0', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0}
   snapshot.compression.method: {expected: 'gz, snappy or nothing', pattern: '^(gz|snappy|)$'}
   snapshot.trust.empty: {expected: 'true or false', pattern: '^((?i)true|false)$'}
@@ -58,7 +58,7 @@ keys:
   secretSessionPasswords: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   insecure.ignoreSecurityKeys: {}
   ioThreads: {expected: 'a whole number from 0 to 128', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 128}
-  directIo: {expected: 'yes or no', pattern: '^((?i)yes|no)$'}
+  directIo: {expected: 'yes or no', pattern: '^(yes|no)$'}
   maxInFlightPerConnection: {expected: 'a whole number', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$'}
   changeHistoryBytes: {expected: 'a whole number from 0 to 1073741824', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0, max: 1073741824}
   changeHistoryAgeMs: {expected: 'a whole number, at least 1', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 1}
@@ -222,7 +222,7 @@ keys:
   fastleader.maxNotificationInterval: {expected: 'a whole number, at least 0', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0}
   leaderConnectDelayDuringRetryMs: {expected: 'a whole number, at least 0', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0}
   leaderPriority: {expected: 'a whole number, at least 0', pattern: '^([-+]?([0-9]+|(0[xX]|#)[0-9a-fA-F]+))$', min: 0}
-  leaderServes: {expected: 'yes or no', pattern: '^((?i)yes|no)$'}
+  leaderServes: {expected: 'yes or no', pattern: '^(yes|no)$'}
   syncEnabled: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   observer.syncEnabled: {expected: 'true or false', pattern: '^((?i)true|false)$'}
   forceSnapshotSync: {expected: 'true or false', pattern: '^((?i)true|false)$'}

@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
+use super::protection::{key_in_flag, protection_in_flag};
 use super::{ConfigResult, Settings, ssl};
 use crate::shell::{self, ADVICE, Shell, UNKNOWN, WordWithOrigin};
 use crate::table::Status;
@@ -171,7 +172,7 @@ impl JavaEnvironment {
         } else {
             shell::split(&variable.value).map(str::to_owned).collect()
         };
-        let mut flags = Vec::new();
+        let mut flags = Vec::<WordWithOrigin>::new();
         let (mut is_value, mut is_past_options) = (false, false);
         for word in words {
             let origin = variable.origins.get(&word).map_or(name, String::as_str);
@@ -202,6 +203,9 @@ impl JavaEnvironment {
                     "Java wouldn't get -D{flag}, because a quote or another word before it in \
                      {name} isn't an option; remove that"
                 ));
+            }
+            if let Some(problem) = mistyped(&word, flags.last().map(|it| it.0.as_str())) {
+                return refuse(problem);
             }
             flags.push((word, origin.to_owned()));
         }
@@ -341,8 +345,39 @@ impl Settings {
         self.java_properties.insert(name.into(), value.into());
         if key_of_flag(name).is_some() {
             self.set(name, value.into(), origin);
+        } else if protection_in_flag(word).is_some() && !ssl::PROPERTIES.contains(&name) {
+            // As an unknown key, it gets the check for misspelled security keys.
+            self.set(&format!("-D{name}"), value.into(), origin);
         }
     }
+}
+
+/// What is wrong with a word that was meant to set a key, but that Java wouldn't take for a flag.
+/// `previous` is the word before it.
+pub(super) fn mistyped(word: &str, previous: Option<&str>) -> Option<String> {
+    if !word.starts_with("-D")
+        && word.contains('=')
+        && let Some(key) = key_in_flag(word)
+    {
+        return Some(format!(
+            "the flag for {key} doesn't begin with -D, perhaps because it was pasted with another \
+             dash or a quote; type its beginning again"
+        ));
+    }
+    let follows_dash = |at: usize| {
+        let before = word.get(..at).filter(|it| *it != "-");
+        before.is_some_and(|it| it.ends_with(|c: char| c == '-' || !c.is_ascii()))
+    };
+    let mut inner = word.match_indices('D').filter(|it| follows_dash(it.0));
+    if let Some(key) = inner.find_map(|(at, _)| protection_in_flag(word.get(at..)?)) {
+        return Some(format!(
+            "the flag for {key} is part of another word; type an ordinary space and -D before it"
+        ));
+    }
+    let is_empty = |flag: &&str| property(flag).is_some_and(|it| it.1.is_empty());
+    let name = previous.filter(is_empty).and_then(setting_of)?;
+    (!word.starts_with(['-', '@']))
+        .then(|| format!("a blank separates -D{name} from its value; remove it"))
 }
 
 /// The name and value in `-DNAME=VALUE`.

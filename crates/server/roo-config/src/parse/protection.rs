@@ -3,12 +3,33 @@
 
 use std::collections::BTreeSet;
 
-use super::{ConfigResult, Settings};
+use super::{ConfigResult, Settings, ssl};
+use crate::properties::Property;
 use crate::table::Status;
 use crate::{ConfigError, EXIT_INVALID_CONFIG, keys};
 
 /// The key that lists security keys to ignore.
 const IGNORE: &str = "insecure.ignoreSecurityKeys";
+
+/// The keys of Apache's server that can turn a protection off, each with the values that do.
+const WEAKENING: [(&str, &[&str]); 16] = [
+    ("skipACL", &["yes"]),
+    ("forceSync", &["no"]),
+    ("snapshot.trust.empty", &["true"]),
+    ("allowSaslFailedClients", &["true"]),
+    ("IPAuthenticationProvider.usexforwardedfor", &["true"]),
+    ("kerberos.removeHostFromPrincipal", &["true"]),
+    ("kerberos.removeRealmFromPrincipal", &["true"]),
+    ("portUnification", &["true"]),
+    ("client.portUnification", &["true"]),
+    ("admin.portUnification", &["true"]),
+    ("ssl.clientAuth", &["none", "want"]),
+    ("ssl.quorum.clientAuth", &["none", "want"]),
+    ("ssl.hostnameVerification", &["false"]),
+    ("ssl.quorum.hostnameVerification", &["false"]),
+    ("ssl.quorum.clientHostnameVerification", &["false"]),
+    ("metricsProvider.ssl.need.client.auth", &["false"]),
+];
 
 /// A setting that would leave the server unprotected if it were ignored.
 struct SecurityRequirement {
@@ -63,12 +84,74 @@ impl Settings {
                 key: key.clone(),
                 value: setting.value.clone(),
                 origin: setting.origin.clone(),
-                reason: reason(key, &setting.value)?,
+                reason: match protection_in_flag(key).filter(|_| keys::status(key).is_none()) {
+                    Some(meant) => self.reason_of_flag(key, &setting.value, meant)?,
+                    None => reason(key, &setting.value)?,
+                },
                 is_unknown: keys::status(key).is_none(),
             })
         });
         found.collect()
     }
+
+    /// Like [`reason`], for an unknown key that is a mistyped flag for the key `meant`.
+    fn reason_of_flag(&self, key: &str, value: &str, meant: &str) -> Option<String> {
+        let status = Status::PreventsStart(keys::security::FALSE);
+        let value = key.split_once(':').map_or(value, |it| it.1);
+        let is_set = self.text(meant).is_some()
+            || (ssl::PROPERTIES.contains(&meant) && self.java_properties.contains_key(meant));
+        (status.prevents_start_with(value) && !is_set)
+            .then(|| format!("this key is unknown; did you mean {meant}?"))
+    }
+}
+
+/// A warning if a line of `zoo.cfg` must be ignored: it would turn a protection off, but only
+/// because this server is more lenient than Apache's about the prefix `zookeeper.` and invisible
+/// characters. `file` is the text of the whole file.
+pub(super) fn ineffective_line(line: &Property, file: &str) -> Option<String> {
+    let key = line.key.strip_prefix("zookeeper.").unwrap_or(&line.key);
+    let (_, values) = WEAKENING.iter().find(|it| it.0 == key)?;
+    let value = values
+        .iter()
+        .find(|it| line.value.eq_ignore_ascii_case(it))?;
+    let why = if line.key != key {
+        "the prefix zookeeper. is only for Java flags"
+    } else if !file.lines().nth(line.line.checked_sub(1)?)?.is_ascii() {
+        "the line has an invisible character"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{} has no effect, as in Apache's server, because {why}; to turn this protection off, \
+         write {key}={value}",
+        line.key
+    ))
+}
+
+/// The key in a Java flag, even if its dash, its `D` or its prefix `zookeeper.` is wrong or missing.
+pub(super) fn key_in_flag(word: &str) -> Option<&str> {
+    let is_prefix = |it: &str| strsim::damerau_levenshtein(&it.to_lowercase(), "zookeeper") <= 2;
+    let text = word.trim_start_matches(|c: char| !c.is_ascii_alphanumeric());
+    let mut parts = text.split(|c: char| !c.is_ascii_alphanumeric() && !".-_".contains(c));
+    let text = parts.next()?;
+    let names = [text.strip_prefix(['D', 'd']), Some(text)];
+    names.into_iter().flatten().find_map(|name| {
+        let prefixed = name.split_once('.').filter(|it| is_prefix(it.0));
+        let key = prefixed.map_or(name, |it| it.1);
+        let status = keys::status(key).map(|it| it.0);
+        let has_effect = matches!(status, Some(Status::Effective | Status::PreventsStart(_)));
+        (has_effect || ssl::PROPERTIES.contains(&key)).then_some(key)
+    })
+}
+
+/// Like [`key_in_flag`], if ignoring that key could leave the server unprotected.
+pub(super) fn protection_in_flag(word: &str) -> Option<&str> {
+    key_in_flag(word).filter(|key| {
+        keys::find(key).is_some_and(|it| it.protects)
+            || keys::security::family(key).is_some()
+            || ssl::PROPERTIES.contains(key)
+            || *key == "clientPortAddress"
+    })
 }
 
 /// Why ignoring this key would leave the server unprotected; `None` if it wouldn't.

@@ -282,3 +282,67 @@ fn the_last_heap_size_bounds_the_memory_unless_there_is_a_limit() {
     assert_eq!(limit("-Xmx9000g"), limit(""));
     assert_eq!(limit("-Xmx600m -Xmx$(nproc)g"), limit(""));
 }
+
+#[test]
+fn a_mistyped_flag_does_not_drop_a_protection() {
+    const KEY: &str = "sessionRequireClientSASLAuth";
+    let prefixes = [
+        "\u{2013}Dzookeeper.",
+        "\u{2014}Dzookeeper.",
+        "\u{2212}Dzookeeper.",
+        "\u{201c}-Dzookeeper.",
+        "\u{200b}-Dzookeeper.",
+        "--Dzookeeper.",
+        "-dzookeeper.",
+        "-zookeeper.",
+        "Dzookeeper.",
+        "-D zookeeper.",
+        "-D",
+        "-DZookeeper.",
+        "-Dzookeper.",
+        "-Xmx1g\u{a0}-Dzookeeper.",
+        "-Dfile.encoding=utf-8-Dzookeeper.",
+        "-Dzookeeper.log.dir=/log\u{a0}\u{2013}Dzookeeper.",
+    ];
+    let flags = prefixes.map(|it| (format!("{it}{KEY}=true"), KEY));
+    let others = [
+        ("-Dzookeeper.sslQuorum:true", "sslQuorum"),
+        ("-DclientPortAddress=127.0.0.1", "clientPortAddress"),
+        ("\u{2013}Djavax.net.ssl.trustStore=/ca", "trustStore"),
+        (
+            "\u{2013}Djava.security.auth.login.config=/a",
+            "login.config",
+        ),
+        ("\u{2013}Dzookeeper.4lw.commands.whitelist=srvr", "4lw"),
+        ("-Dzookeeper.ssl.trustStore.location= /ca", "trustStore"),
+    ];
+    let mut accepted = Vec::new();
+    for (flag, key) in flags
+        .into_iter()
+        .chain(others.map(|it| (it.0.into(), it.1)))
+    {
+        for variable in ["SERVER_JVMFLAGS", "JAVA_TOOL_OPTIONS"] {
+            let result = beside("java.env", &format!("export {variable}='{flag}'")).config();
+            if !result.is_err_and(|it| it.to_string().contains(key)) {
+                accepted.push(flag.clone());
+            }
+        }
+    }
+    assert_eq!(accepted, [""; 0]);
+    let arguments = ["2181".into(), format!("\u{2013}Dzookeeper.{KEY}=true")];
+    Settings::default().bare_arguments(&arguments).unwrap_err();
+}
+
+#[test]
+fn mistyped_flags_that_ask_for_no_missing_protection_are_ignored() {
+    for flags in [
+        "-DsslQuorum=false",
+        "-Daudit.enable=true -DZookeeper.audit.enable=true",
+        "-DrequireClientAuthScheme=sasl -DsnapCount=5 -Dclient.encoding.override=UTF-8",
+        "-DauthProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        "-XX:+Use-Debug -Dlog.dir=/var/ZK-Data -server \u{2013}Xmx1g",
+    ] {
+        let script = format!("JVMFLAGS='{flags}'");
+        beside("java.env", &script).config().unwrap();
+    }
+}

@@ -212,3 +212,66 @@ fn variables_demand_protection_as_well() {
         assert_eq!((error.origin.as_str(), error.key.as_str()), (variable, key));
     }
 }
+
+#[test]
+fn a_java_flag_in_the_file_does_not_drop_a_protection() {
+    for prefix in ["-Dzookeeper.", "\u{2013}Dzookeeper.", "-D", "Zookeeper."] {
+        let (config, _) = parsed(&format!("{prefix}sessionRequireClientSASLAuth=true"));
+        let text = config.unwrap_err().to_string();
+        assert!(
+            text.contains("mean sessionRequireClientSASLAuth?"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_line_that_apache_ignores_does_not_turn_a_protection_off() {
+    let protections = |lines: &str| {
+        let (config, warnings) = parsed(lines);
+        let config = config.unwrap();
+        let (auth, tls) = (&config.auth, &config.client_tls);
+        let off = [
+            config.skip_acl,
+            !config.force_sync,
+            config.snapshot_trust_empty,
+            config.admin.trusts_forwarded_for,
+            auth.keeps_failed_logins,
+            auth.removes_host,
+            auth.removes_realm,
+            tls.ssl.client_auth != roo_tls::ClientAuth::Need,
+        ];
+        (off.contains(&true), warnings.len())
+    };
+    let mut dropped = Vec::new();
+    for (key, value, is_case_sensitive) in [
+        ("skipACL", "yes", true),
+        ("forceSync", "no", true),
+        ("kerberos.removeHostFromPrincipal", "true", true),
+        ("kerberos.removeRealmFromPrincipal", "true", true),
+        ("snapshot.trust.empty", "true", false),
+        ("IPAuthenticationProvider.usexforwardedfor", "true", false),
+        ("allowSaslFailedClients", "true", false),
+        ("ssl.clientAuth", "none", false),
+    ] {
+        assert_eq!(
+            protections(&format!("{key} = {value} ")),
+            (true, 0),
+            "{key}"
+        );
+        let upper = format!("{key}={}", value.to_uppercase());
+        assert!(is_case_sensitive || protections(&upper).0, "{key}");
+        let ignored = [
+            format!("zookeeper.{key}={value}"),
+            format!("{key}={value}\u{a0}"),
+            format!("\u{200b}{key}={value}"),
+        ];
+        let ignored = ignored
+            .into_iter()
+            .chain(is_case_sensitive.then_some(upper));
+        dropped.extend(ignored.filter(|line| protections(line) != (false, 1)));
+    }
+    assert_eq!(dropped, [""; 0]);
+    let config = parsed("zookeeper.audit.enable=true\nzookeeper.skipACL=no").0;
+    assert!(config.unwrap().audit.is_enabled);
+}
