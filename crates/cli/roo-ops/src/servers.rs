@@ -207,6 +207,28 @@ pub async fn read_ensemble_config(
     connect.with_client(read).await
 }
 
+/// Whether the servers at these addresses serve a client that has neither a login nor TLS; `None` if
+/// none of them has answered in time.
+pub async fn serve_anonymous_clients(addresses: &[String], timeout: Duration) -> Option<bool> {
+    let options = Options::default()
+        .with_first_connection_timeout(timeout)
+        .with_connect_timeout(timeout / 2)
+        .with_request_timeout(timeout)
+        .with_read_only(true);
+    let read = async {
+        let client = Client::connect(&addresses.join(","), options).await?;
+        let result = client.config().await;
+        // The result doesn't depend on whether the session can be closed.
+        let _ = client.close().await;
+        result
+    };
+    match read.await.as_ref().map_err(roo_client::Error::kind) {
+        Ok(_) | Err(ErrorKind::NoNode | ErrorKind::NoAuth) => Some(true),
+        Err(ErrorKind::AuthFailed | ErrorKind::Rejected(_)) => Some(false),
+        Err(_) => None,
+    }
+}
+
 /// Returns the members with their client addresses, sorted by id. A member without a configured
 /// client port is assumed to use the same port as the first server in `seeds`.
 pub(crate) fn members(

@@ -107,6 +107,8 @@ pub struct Mount {
     pub source: PathBuf,
     /// Where this process sees it.
     pub target: PathBuf,
+    /// Whether its files are only in memory, as with tmpfs.
+    pub is_in_memory: bool,
 }
 
 /// The mounts of this process in their order, except the kernel's own, such as `/dev`. macOS has no

@@ -111,6 +111,15 @@ impl ServerConfig {
         open
     }
 
+    /// Whether a client without a login or a certificate can use one of the client ports.
+    #[must_use]
+    pub fn admits_anonymous_clients(&self) -> bool {
+        let tls = &self.client_tls;
+        let is_tls_anonymous =
+            tls.secure_address.is_some() && tls.ssl.client_auth != ClientAuth::Need;
+        !self.auth.is_enforced && (self.client_address.is_some() || is_tls_anonymous)
+    }
+
     /// The exposures that don't concern a whole port.
     fn open_features(&self, is_tls_anonymous: bool) -> Vec<Message> {
         let is_strict = self.admin.is_strict;

@@ -70,6 +70,7 @@ pub(super) fn mounts() -> Vec<Mount> {
         Some(Mount {
             source: paths.next()?,
             target: paths.next()?,
+            is_in_memory: line.contains(" - tmpfs ") || line.contains(" - ramfs "),
         })
     };
     let is_kernel = |it: &Mount| {
