@@ -8,8 +8,6 @@ case $1 in
   -* | help) set -- roo "$@" ;;
   *) which "$1" >/dev/null || ! roo help "$1" >/dev/null 2>&1 || set -- roo "$@" ;;
 esac
-# By itself, this command would keep the data inside the container.
-[ "$*" != "roo server" ] || set -- roo server --container
 case "$(id -u) ${1##*/} $2" in
   *" zkServer.sh "* | *" roo server") export ROOKEEPER_DROP_ROOT=1 ;;
   "0 roo init" | "0 roo join" | "0 roo observe")

@@ -3,7 +3,7 @@
 //!
 //! Each set-up runs twice: with new volumes, and with volumes that have Apache ZooKeeper's files
 //! where the former image keeps them. Its servers must become healthy, serve the old data, keep
-//! their files where the former image finds them, and still have a new node in the next containers.
+//! their files on the volumes that last, and still have a new node in the next containers.
 
 mod podman;
 mod setup;
@@ -346,6 +346,12 @@ impl<'p> Trial<'p> {
         let is_mounted =
             |dir| volume_of(member, dir).is_some_and(|it| member.mounts().any(|own| own == it));
         if has_old_data || (is_mounted(&data) && is_mounted(&logs) && member.old_data.is_none()) {
+            // If only one of the directories lasts, the server has moved all files there.
+            let (data, logs) = match (is_mounted(&data), is_mounted(&logs)) {
+                (true, false) => (&data, &data),
+                (false, true) => (&logs, &logs),
+                _ => (&data, &logs),
+            };
             // The official image changes the owner by itself.
             let owner = member.former_owner().to_string();
             let owner = if member.image == Image::Official {

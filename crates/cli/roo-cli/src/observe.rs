@@ -27,11 +27,8 @@ use roo_store::disk::OsDisk;
 use roo_store::metadata::meta_file;
 use serde_json::json;
 
+use crate::server::observer::{LOGIN_LINES, MARK, is_open};
 use crate::server::{self, ServerArguments};
-
-/// The first words of every `zoo.cfg` that this command writes, by which it recognises its own
-/// files.
-const MARK: &str = "# Written by `roo observe`.";
 
 /// The lowest id that is chosen automatically. Members usually have small ids, so one that is added
 /// later is unlikely to collide with the observer.
@@ -53,7 +50,10 @@ const EXIT_DATA_DIRECTORY: Exit = Exit::NoConnection;
   roo observe zk1:2181 --data-dir /var/lib/observer --client-port 2191 \\
       -Dbackup.url=s3://bucket/prefix      also save all changes continuously
 
-The first start writes zoo.cfg to the data directory. To change settings, edit this file.")]
+The first start writes zoo.cfg to the data directory. To change settings, edit this file.
+
+The observer serves only this machine until you change clientPortAddress there. If the ensemble \
+requires a login, so does the observer.")]
 pub(crate) struct ObserveArguments {
     /// A server of the ensemble, with its client port [default: that of --server].
     #[arg(value_name = "HOST:PORT")]
@@ -84,25 +84,23 @@ pub(crate) fn run(
     // If this fails, the server tries again and logs the warning.
     let _ = server::configure_allocator();
     let connect = std::mem::take(&mut arguments.connect).merge(global);
+    let connect = with_ensemble_address(arguments.ensemble.as_deref(), connect)?;
+    let given = connect.addresses().unwrap_or_default();
     let file = ensure_config_file(&arguments, connect, out)?;
     let port = arguments
         .client_port
         .map(|port| format!("clientPort={port}"));
     let define = port.into_iter().chain(arguments.define);
-    server::run(&ServerArguments::for_file(
-        &file,
-        define.collect(),
-        out.is_json(),
-    ))
+    let server = ServerArguments::for_file(&file, define.collect(), out.is_json());
+    server::run(&server.observing(given))
 }
 
 /// Returns the observer's configuration file, and writes it at the first start.
 fn ensure_config_file(
     arguments: &ObserveArguments,
-    connect: ConnectArguments,
+    mut connect: ConnectArguments,
     out: &mut Output,
 ) -> Result<PathBuf, Failure> {
-    let mut connect = with_ensemble_address(arguments.ensemble.as_deref(), connect)?;
     let dir =
         absolute(&arguments.data_dir).map_err(|error| path_error(&arguments.data_dir, error))?;
     let file = dir.join("zoo.cfg");
@@ -117,7 +115,13 @@ fn ensure_config_file(
             let id = arguments.id.unwrap_or_else(|| free_id(&ensemble));
             check_id(id, &ensemble)?;
             let port = arguments.client_port.unwrap_or(DEFAULT_PORT);
-            write_config_file(&dir, &file, &configuration(&dir, port, id, &ensemble))?;
+            let mut lines = configuration(&dir, port, id, &ensemble);
+            // The ensemble has just answered with the user's credentials, so silence is a refusal.
+            let given = connect.addresses().unwrap_or_default();
+            if is_open(&ensemble, ServerId(id), &given) != Some(true) {
+                lines.push_str(LOGIN_LINES);
+            }
+            write_config_file(&dir, &file, &lines)?;
             let ids: Vec<_> = ensemble.members.keys().map(|id| id.0.to_string()).collect();
             let text = format!(
                 "Server {id} observes the ensemble of servers {}. Its configuration is in {}.",
@@ -340,6 +344,8 @@ fn configuration(dir: &Path, port: u16, id: i64, ensemble: &Ensemble) -> String 
         "{MARK} `roo server` with this file starts the same observer.\n\
          dataDir={dir}\n\
          clientPort={port}\n\
+         # To serve other machines, too, write 0.0.0.0.\n\
+         clientPortAddress=127.0.0.1\n\
          tickTime=2000\n\
          initLimit=10\n\
          syncLimit=5\n\

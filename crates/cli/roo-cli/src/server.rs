@@ -3,6 +3,8 @@
 mod apache_lines;
 mod container;
 mod logging;
+pub(crate) mod observer;
+mod preparation;
 mod signals;
 mod status;
 mod temporary;
@@ -30,7 +32,7 @@ use sd_notify::NotifyState;
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGPIPE};
 
-use container::{Container, Purpose};
+use container::{Container, Move, Purpose};
 use signals::ConfigSource;
 
 /// The file with which `roo init --service` points the systemd unit to its directory.
@@ -52,7 +54,8 @@ A temporary server listens only on 127.0.0.1, doesn't sync its data, and ignores
 settings. It accepts commands on stdin that inject faults: see \
 docs/book/src/reference/temporary.md.
 
-On a host of `roo init`, `roo server` alone runs that host's server.
+On a host of `roo init`, `roo server` alone runs that host's server. In RooKeeper's container image, \
+options add to the container's settings.
 
 With a port or a file, the server listens on all addresses, as Apache ZooKeeper does. To accept only \
 clients on this machine, add -DclientPortAddress=127.0.0.1.
@@ -118,6 +121,12 @@ pub(crate) struct ServerArguments {
     /// Print results, errors and the log as JSON.
     #[arg(long)]
     json: bool,
+    /// Whether the command is `roo server` in our container image.
+    #[arg(skip = container::is_image())]
+    is_image_command: bool,
+    /// The addresses that `roo observe` was given.
+    #[arg(skip)]
+    observed: Vec<String>,
 }
 
 /// The arguments that say how a server is configured.
@@ -206,6 +215,73 @@ impl ServerArguments {
         self.status || self.alive
     }
 
+    /// Whether the variables and volumes of a container configure the server. The servers of
+    /// `roo ensemble up` and `--temporary` aren't the container's.
+    const fn is_container(&self) -> bool {
+        let is_child = self.supervised || self.tag_lines;
+        self.config.container || (self.is_image_command && self.config.what.is_empty() && !is_child)
+    }
+
+    /// The configuration file, if `roo observe` has written it.
+    fn observer_file(&self) -> Option<&Path> {
+        match self.config.what.as_slice() {
+            [file] => Some(Path::new(file)).filter(|it| observer::is_own_file(it)),
+            _ => None,
+        }
+    }
+
+    /// The options other than `-D` that set a key, each with that key and its value.
+    fn named_options(&self) -> impl Iterator<Item = (&str, &str, &str)> {
+        let options = [
+            ("--id", "id", &self.config.id),
+            ("--peers", "peers", &self.config.peers),
+            ("--client-port", "clientPort", &self.config.client_port),
+            ("--admin-port", "admin.serverPort", &self.admin_port),
+            ("--data-dir", "dataDir", &self.config.data_dir),
+            ("--log-format", "logFormat", &self.log_format),
+            ("--log-level", "logLevel", &self.log_level),
+        ];
+        let options = options.into_iter();
+        options.filter_map(|(option, key, value)| Some((option, key, value.as_deref()?)))
+    }
+
+    /// Reads the `ROO_` variables and the options, which take precedence over any file.
+    fn override_file(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+        settings.environment(std::env::vars_os().filter(|_| !self.supervised))?;
+        for define in &self.config.define {
+            settings.argument(define)?;
+        }
+        if self.json {
+            settings.option("--json", "logFormat", "json");
+        }
+        for (option, key, value) in self.named_options() {
+            settings.option(option, key, value);
+        }
+        Ok(())
+    }
+
+    /// Reads the settings of a container, and those that take precedence over them.
+    fn read_container(
+        &self,
+        settings: &mut Settings,
+        purpose: Purpose,
+    ) -> Result<Option<Move>, ConfigError> {
+        let defined = self
+            .config
+            .define
+            .iter()
+            .filter_map(|it| it.split_once('='));
+        let options = defined.map(|(key, value)| ("-D", key, value));
+        Container::from_environment(purpose)
+            .with_options(options.chain(self.named_options()))
+            .configure(settings, |settings| self.override_file(settings))
+    }
+
+    /// Adds the addresses at which `roo observe` has reached the ensemble.
+    pub(crate) fn observing(self, observed: Vec<String>) -> Self {
+        Self { observed, ..self }
+    }
+
     /// What the command does with a container's configuration.
     const fn purpose(&self) -> Purpose {
         if self.is_probe() || self.check || self.purge.is_some() {
@@ -236,8 +312,8 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     }
     let mut settings = Settings::default();
     if arguments.prepare {
-        let prepared = Container::from_environment(Purpose::Prepare).configure(&mut settings);
-        return prepared.map_err(config_failure);
+        let prepared = arguments.read_container(&mut settings, Purpose::Prepare);
+        return prepared.map(drop).map_err(config_failure);
     }
     if let Some(host) = arguments.config.host_dir() {
         user::become_server_user(&host.0)?;
@@ -272,8 +348,7 @@ fn survive_closed_pipes() {
 fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Result<(), Failure> {
     report_panics();
     logging::HAS_TAGS.store(arguments.tag_lines, std::sync::atomic::Ordering::Relaxed);
-    let config = configure(&mut settings, arguments, arguments.purpose());
-    let config = match config.and_then(|it| enter_container(it, &mut settings, arguments)) {
+    let config = match preparation::configure_and_prepare(&mut settings, arguments) {
         Ok(config) => config,
         Err(error) => {
             if arguments.is_probe() {
@@ -318,25 +393,6 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
     serve(config, config_source, events)
 }
 
-/// Before a server starts in a container, checks its volumes and gives up root's privileges.
-fn enter_container(
-    config: ServerConfig,
-    settings: &mut Settings,
-    arguments: &ServerArguments,
-) -> Result<ServerConfig, ConfigError> {
-    if arguments.purpose() == Purpose::Start && !arguments.supervised {
-        let container = Container::from_environment(Purpose::Start);
-        let host_dir = arguments.config.host_dir().map(|it| it.0);
-        if !arguments.config.container {
-            container.check_no_protections()?;
-        }
-        container.check_volumes(&config)?;
-        let warning = container.drop_root(&config, host_dir.as_deref());
-        settings.warnings.extend(warning);
-    }
-    Ok(config)
-}
-
 fn config_failure(error: ConfigError) -> Failure {
     Failure::new(Exit::Code(error.exit_code), error.to_string())
 }
@@ -377,28 +433,24 @@ pub(crate) fn start_failure(error: server::StartError) -> Failure {
 
 /// Loads the configuration as `roo server` would, and discards any warnings.
 pub(crate) fn read_config(arguments: ConfigArguments) -> Result<ServerConfig, ConfigError> {
-    configure(
-        &mut Settings::default(),
-        &arguments.into(),
-        Purpose::Inspect,
-    )
+    let mut settings = Settings::default();
+    configure(&mut settings, &arguments.into(), Purpose::Inspect).map(|(config, _)| config)
 }
 
+/// Returns the configuration and, in a container, the files that belong on another volume.
 fn configure(
     settings: &mut Settings,
     arguments: &ServerArguments,
     purpose: Purpose,
-) -> Result<ServerConfig, ConfigError> {
-    let variables = || std::env::vars_os().filter(|_| !arguments.supervised);
-    settings.java_variables(variables());
+) -> Result<(ServerConfig, Option<Move>), ConfigError> {
+    settings.java_variables(std::env::vars_os().filter(|_| !arguments.supervised));
     match arguments.config.what.as_slice() {
         _ if let Some(host) = arguments.config.host_dir() => {
             settings.read_file(&host.config_path())?
         }
-        [] if arguments.config.container => {
-            let container = Container::from_environment(purpose);
-            let data_dir = arguments.config.named_data_dir();
-            container.with_data_dir(data_dir).configure(settings)?
+        [] if arguments.is_container() => {
+            let planned = arguments.read_container(settings, purpose)?;
+            return Ok((settings.config()?, planned));
         }
         _ if arguments.config.names_no_other() && Path::new(DROP_IN).exists() => {
             let problem = "this host has a server of `roo init`; use sudo for that one, or --data-dir for another";
@@ -411,29 +463,14 @@ fn configure(
         [file] => settings.read_file(Path::new(file))?,
         positional => settings.bare_arguments(positional)?,
     }
-    settings.environment(variables())?;
-    for define in &arguments.config.define {
-        settings.argument(define)?;
+    arguments.override_file(settings)?;
+    if let Some(file) = arguments.observer_file() {
+        observer::default_to_loopback(file, settings);
     }
-    if arguments.json {
-        settings.option("--json", "logFormat", "json");
-    }
-    for (argument, key, value) in [
-        ("--id", "id", &arguments.config.id),
-        ("--peers", "peers", &arguments.config.peers),
-        ("--client-port", "clientPort", &arguments.config.client_port),
-        ("--admin-port", "admin.serverPort", &arguments.admin_port),
-        ("--data-dir", "dataDir", &arguments.config.data_dir),
-        ("--log-format", "logFormat", &arguments.log_format),
-        ("--log-level", "logLevel", &arguments.log_level),
-    ] {
-        if let Some(value) = value {
-            settings.option(argument, key, value);
-        }
-    }
+    let planned = Container::from_environment(purpose).keep_files_together(settings);
     let mut config = settings.config()?;
     config.is_temporary = arguments.supervised;
-    Ok(config)
+    Ok((config, planned))
 }
 
 /// Returns advice if the positional argument isn't a configuration file, but a directory, a port or
@@ -535,7 +572,7 @@ fn serve(
             "started"
         ),
     }
-    if config_source.arguments.config.container
+    if config_source.arguments.is_container()
         || std::env::var_os("ROOKEEPER_STARTED_BY_SCRIPT").is_some()
     {
         for line in apache_lines::at_start(&running) {
@@ -694,7 +731,7 @@ mod tests {
             ..ConfigArguments::default()
         };
         let mut settings = Settings::default();
-        let config = configure(&mut settings, &arguments.into(), Purpose::Start).unwrap();
+        let (config, _) = configure(&mut settings, &arguments.into(), Purpose::Start).unwrap();
         assert_eq!(settings.warnings, Vec::<String>::new());
         let member = config.ensemble.as_ref().unwrap();
         assert_eq!((member.me.0, member.ensemble.members.len()), (2, 3));
@@ -706,7 +743,7 @@ mod tests {
             ..ConfigArguments::default()
         };
         let mut settings = Settings::default();
-        let config = configure(&mut settings, &arguments.into(), Purpose::Start).unwrap();
+        let (config, _) = configure(&mut settings, &arguments.into(), Purpose::Start).unwrap();
         assert_eq!(settings.warnings, Vec::<String>::new());
         assert!(config.client_address.unwrap().ip().is_loopback());
     }

@@ -4,29 +4,38 @@
 //! - `images` describes those images
 //! - `variables` turns the variables into settings
 //! - `volumes` finds the data
+//! - `moving` moves it off a volume that the next container may not get
 //! - `config_file` writes the settings to `zoo.cfg`, and recognises a file that the user has edited
 
 mod config_file;
 mod images;
+mod moving;
 mod variables;
 mod volumes;
 
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::net::IpAddr;
 use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 
 use roo_config::parse::Settings;
-use roo_config::{ConfigError, ServerConfig};
+use roo_config::table::Status;
+use roo_config::{ConfigError, ServerConfig, keys};
+use roo_credentials::peer_secret::SECRET_FILE;
+use roo_proto::ensemble::{Ensemble, is_wildcard};
+use roo_proto::ids::ServerId;
+use roo_store::disk::OsDisk;
 use rustix::fs::{Access, access};
 use rustix::process::geteuid;
 use rustix::system::uname;
 
 use config_file::Lines;
 use images::{CONFLUENT, IGNORE_OTHER_DATA, OFFICIAL};
+pub(super) use moving::Move;
 use variables::{Entries, JAAS_KEY, Variables, environment_error, is_protection};
-use volumes::{Volumes, change_owner};
+use volumes::{Volumes, change_owner, data_error};
 
 use crate::apache_scripts::config_of_running_server;
 
@@ -35,8 +44,15 @@ const IN_IMAGE: &str = "ROOKEEPER_IN_IMAGE";
 /// The entry point sets this variable for a server that must not keep running as root.
 const DROP_ROOT: &str = "ROOKEEPER_DROP_ROOT";
 
-/// RooKeeper's own variable for `dataDir`, which takes precedence over any file.
-const OWN_DATA_DIR: &str = "ROO_DATA_DIR";
+/// The keys on which the defaults of other keys depend. The generated file has the values of their
+/// `ROO_` variables, which would otherwise contradict those defaults.
+const DECIDING_KEYS: [&str; 5] = [
+    "dataDir",
+    "dataLogDir",
+    "clientPort",
+    "clientPortAddress",
+    "peers",
+];
 
 const JAAS_FILE: &str = "roo-jaas.conf";
 /// A directory that is writable even if the container is read-only.
@@ -54,9 +70,16 @@ pub(super) enum Purpose {
     Inspect,
 }
 
+/// Whether this process runs in our image.
+pub(super) fn is_image() -> bool {
+    std::env::var_os(IN_IMAGE).is_some_and(|it| !it.is_empty())
+}
+
 /// The environment of a container.
 pub(super) struct Container {
     variables: Variables,
+    /// The keys that the command line sets.
+    options: Entries,
     host_name: String,
     volumes: Volumes,
     purpose: Purpose,
@@ -80,21 +103,43 @@ impl Container {
         }
         Self {
             variables,
+            options: Entries::default(),
             host_name: uname().nodename().to_string_lossy().into_owned(),
             volumes: Volumes::new(Path::new("/"), &mounts),
             purpose,
         }
     }
 
-    /// Makes `dir`, from a command-line argument, the data directory.
-    pub(super) fn with_data_dir(mut self, dir: Option<&str>) -> Self {
-        let variable = dir.map(|dir| (OWN_DATA_DIR.into(), dir.into()));
-        self.variables.0.extend(variable);
+    /// Adds options of the command line, each with its key and value, to the generated file. The
+    /// image's health check finds them there.
+    pub(super) fn with_options<'a>(
+        mut self,
+        options: impl Iterator<Item = (&'a str, &'a str, &'a str)>,
+    ) -> Self {
+        for (option, key, value) in options {
+            let key = key.strip_prefix("zookeeper.").unwrap_or(key);
+            if let Some((Status::Effective | Status::PreventsStart(_), _)) = keys::status(key) {
+                self.options.set(option, key, value.trim());
+            }
+        }
         self
     }
 
-    /// Reads all settings of the container. Writes `zoo.cfg` and `myid`, unless the user has.
-    pub(super) fn configure(mut self, settings: &mut Settings) -> Result<(), ConfigError> {
+    /// Reads all settings of the container, and then calls `override_file` for those that take
+    /// precedence. Writes `zoo.cfg` and `myid`, unless the user has.
+    pub(super) fn configure(
+        mut self,
+        settings: &mut Settings,
+        override_file: impl FnOnce(&mut Settings) -> Result<(), ConfigError>,
+    ) -> Result<Option<Move>, ConfigError> {
+        self.read(settings)?;
+        override_file(settings)?;
+        let planned = self.keep_files_together(settings);
+        self.set_id(settings)?;
+        Ok(planned)
+    }
+
+    fn read(&mut self, settings: &mut Settings) -> Result<(), ConfigError> {
         self.variables.read_secret_files()?;
         let variables = self.variables.0.iter();
         settings.java_variables(variables.map(|(name, value)| (name.into(), value.into())));
@@ -116,7 +161,6 @@ impl Container {
             Some(old) if self.purpose == Purpose::Inspect => old,
             old => self.generate(entries, &file, old, settings)?,
         };
-        self.set_id(&config_file::parse(&text), settings)?;
         settings.read_as_file(&file, &text)
     }
 
@@ -198,9 +242,17 @@ impl Container {
         old: Option<Vec<u8>>,
         settings: &mut Settings,
     ) -> Result<Vec<u8>, ConfigError> {
-        if let Some(dir) = self.variables.value(OWN_DATA_DIR) {
-            entries.set(OWN_DATA_DIR, "dataDir", dir);
+        for key in DECIDING_KEYS {
+            let variable = keys::variable(key);
+            if let Some(value) = self.variables.value(&variable) {
+                entries.set(&variable, key, value);
+            }
         }
+        entries.0.extend(self.options.0.clone());
+        if entries.get("peers").is_some() {
+            entries.0.retain(|key, _| !key.starts_with("server."));
+        }
+        self.variables.add_client_port(&mut entries)?;
         let images = self.variables.likely_images();
         self.volumes
             .choose_directories(images, &mut entries, &mut settings.warnings)?;
@@ -256,7 +308,8 @@ impl Container {
                 continue;
             };
             match found {
-                _ if variable == OWN_DATA_DIR => {}
+                // Our own variables and options take precedence over the file.
+                _ if variable.starts_with("ROO_") || variable.starts_with('-') => {}
                 None if is_dynamic && config_file::follows_reconfigurations(key) => {}
                 // Several providers can be in use, and their numbers mean nothing.
                 Some(_) if key.starts_with("authProvider.") => {
@@ -282,18 +335,70 @@ impl Container {
         Ok(())
     }
 
+    /// If only one of `dataDir` and `dataLogDir` is on a volume of the user, sets both to that one.
+    /// As long as the other has files, they're set to where the files are.
+    pub(super) fn keep_files_together(&self, settings: &mut Settings) -> Option<Move> {
+        let [data, logs] = ["dataDir", "dataLogDir"].map(|it| settings.text(it).map(PathBuf::from));
+        let (data, logs) = (data?, logs?);
+        // A start script expects the directories that the configuration names.
+        let planned = self.volumes.plan_move(&data, &logs, &mut settings.warnings);
+        let planned = planned.filter(|_| self.purpose != Purpose::Prepare)?;
+        let mut set =
+            |key, path: &Path| settings.option("the volumes", key, &path.to_string_lossy());
+        let [data, logs] = planned.current_dirs();
+        set("dataDir", data);
+        set("dataLogDir", logs);
+        if planned.from != data && planned.is_from_data_dir {
+            // Users and their scripts still put these files into the configured directory.
+            let (id, secret) = (planned.from.join("myid"), planned.from.join(SECRET_FILE));
+            if settings.text("peer.secretFile").is_none() && self.volumes.is_provided(&secret) {
+                settings.option("the volumes", "peer.secretFile", &secret.to_string_lossy());
+            }
+            if settings.text("id").is_none()
+                && !data.join("myid").exists()
+                && let Ok(text) = fs::read_to_string(&id)
+            {
+                settings.option(&id.to_string_lossy(), "id", &text);
+            }
+        }
+        Some(planned)
+    }
+
+    /// Moves the files, and says so if there were any.
+    pub(super) fn move_files(
+        &self,
+        planned: Option<&Move>,
+        config: &ServerConfig,
+    ) -> Result<Option<String>, ConfigError> {
+        let Some(planned) = planned else {
+            return Ok(None);
+        };
+        let must_stay = |path: &Path| {
+            let mut values = config.properties.iter().map(|(_, value)| Path::new(value));
+            self.volumes.is_provided(path) || values.any(|it| it.starts_with(path))
+        };
+        let has_moved = planned.run(&OsDisk, &must_stay).map_err(|error| {
+            let problem = format!(
+                "cannot move {planned}: {error}; nothing is lost yet, so correct that and start \
+                 this container again, without removing its volumes"
+            );
+            data_error(&planned.from, problem)
+        })?;
+        Ok(has_moved.then(|| format!("moved {planned}")))
+    }
+
     /// Gives the server its id, unless it has the file `myid`. An id that may be wrong isn't saved in
     /// that file, so that correcting a variable is enough.
-    fn set_id(&self, lines: &Lines, settings: &mut Settings) -> Result<(), ConfigError> {
-        let data = self
-            .variables
-            .value(OWN_DATA_DIR)
-            .or(lines.get("dataDir").map(String::as_str));
-        let Some(data) = data.map(Path::new) else {
+    fn set_id(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+        let Some(data) = settings.text("dataDir").map(PathBuf::from) else {
             return Ok(());
         };
-        let (path, given) = (data.join("myid"), self.variables.server_id());
-        let id = match (fs::read_to_string(&path), given) {
+        let ensemble = settings.configured_ensemble().unwrap_or_default();
+        let key = settings.text("id").map(str::to_owned);
+        let variable = self.variables.server_id().filter(|_| key.is_none());
+        let given = key.as_deref().or(variable.map(|it| it.1));
+        let path = data.join("myid");
+        let id = match (fs::read_to_string(&path), variable) {
             (Ok(found), Some((variable, id))) if id != found.trim() => {
                 let (path, found) = (path.display(), found.trim());
                 settings.warnings.push(format!(
@@ -303,23 +408,22 @@ impl Container {
             }
             (Ok(_), _) => None,
             (Err(error), _) if error.kind() != ErrorKind::NotFound => None,
-            (_, Some((variable, id))) if is_unlisted(id, lines) => {
-                settings.option(variable, "id", id);
-                None
-            }
+            _ if given.is_some_and(|id| is_unlisted(id, &ensemble, settings)) => None,
             // Only the official image writes the file before a script runs. The script may still
             // choose another id, and create the directory for another user.
-            (_, given) if self.purpose == Purpose::Prepare => {
-                let given = given.filter(|it| it.0 == "ZOO_MY_ID" && data.exists());
-                given.map(|it| it.1.to_owned())
+            _ if self.purpose == Purpose::Prepare => {
+                let variable = variable.filter(|it| it.0 == "ZOO_MY_ID" && data.exists());
+                variable.map(|it| it.1.to_owned())
             }
-            (_, Some((_, id))) => Some(id.to_owned()),
-            (_, None) => self.find_id(lines).or_else(|| {
-                self.guess_id(lines, settings);
-                None
-            }),
+            _ => given.map(str::to_owned).or_else(|| self.find_id(&ensemble)),
         };
-        let Some(id) = id.filter(|_| self.purpose != Purpose::Inspect) else {
+        let Some(id) = id.as_ref().filter(|_| self.purpose != Purpose::Inspect) else {
+            match (variable, &id) {
+                _ if key.is_some() || path.exists() => {}
+                (Some((variable, id)), _) => settings.option(variable, "id", id),
+                (None, Some(id)) => settings.option("the host name", "id", id),
+                (None, None) => self.guess_id(&ensemble, settings),
+            }
             return Ok(());
         };
         let written =
@@ -327,64 +431,84 @@ impl Container {
         written.map_err(|error| write_error(&path, &error))
     }
 
-    /// Finds this server's id. It tries, in order: `myid` in the former image's directory, the only
-    /// `server.N` line, the line with this host name, and the line with 0.0.0.0.
-    fn find_id(&self, lines: &Lines) -> Option<String> {
+    /// Finds this server's id: in `myid` in the former image's directory, or else by the first rule
+    /// that fits exactly one `server.N` line.
+    fn find_id(&self, ensemble: &Ensemble) -> Option<String> {
         let [former, ..] = self.variables.likely_images();
         if let Ok(id) = fs::read_to_string(self.volumes.path(former.data_dir).join("myid")) {
             return Some(id.trim().to_owned());
         }
-        let servers = lines.iter();
-        let servers =
-            servers.filter_map(|(key, address)| Some((key.strip_prefix("server.")?, address)));
-        let servers: Vec<_> = servers.collect();
-        let short_name = |host: &str| host.split(['.', ':']).next().map(str::to_ascii_lowercase);
-        let own_name = short_name(&self.host_name);
-        let find = |is_own: &dyn Fn(&str) -> bool| servers.iter().find(|it| is_own(it.1));
-        let own = find(&|address| servers.len() == 1 || short_name(address) == own_name)
+        let labels = |host: &str| match host.parse::<IpAddr>() {
+            Ok(_) => vec![host.to_owned()],
+            Err(_) => host.split_terminator('.').map(str::to_lowercase).collect(),
+        };
+        let own = labels(&self.host_name);
+        let rules: [&dyn Fn(&str) -> bool; 5] = [
+            &|_| true,
+            &|host| labels(host) == own,
             // Only this server can list itself as 0.0.0.0.
-            .or_else(|| find(&|address| address.starts_with("0.0.0.0:")));
-        own.map(|(id, _)| (*id).to_owned())
+            &is_wildcard,
+            &|host| labels(host).starts_with(&own) || own.starts_with(&labels(host)),
+            &|host| labels(host).first() == own.first(),
+        ];
+        rules.into_iter().find_map(|fits| {
+            let members = ensemble.members.iter();
+            let mut found = members.filter(|it| it.1.addresses.iter().any(|it| fits(&it.host)));
+            let (id, _) = found.next()?;
+            found.next().is_none().then(|| id.0.to_string())
+        })
     }
 
     /// Assumes that the id is the ordinal of a StatefulSet's pod plus one, or else the images' default.
-    fn guess_id(&self, lines: &Lines, settings: &mut Settings) {
+    fn guess_id(&self, ensemble: &Ensemble, settings: &mut Settings) {
         let ordinal = self.host_name.rsplit_once('-');
         let ordinal = ordinal.and_then(|it| it.1.parse::<u16>().ok());
-        let id = (u32::from(ordinal.unwrap_or(0)) + 1).to_string();
-        if lines.contains_key(&format!("server.{id}")) {
-            settings.option("the host name", "id", &id);
+        let id = i64::from(ordinal.unwrap_or(0)) + 1;
+        if ensemble.members.contains_key(&ServerId(id)) {
+            settings.option("the host name", "id", &id.to_string());
             settings.warnings.push(format!(
-                "this server assumes that it's server {id}, because no server.N line has its host \
-                 name {}: set ZOO_MY_ID",
+                "this server assumes that it's server {id}, because its host name {} fits none or \
+                 several of the server.N lines: set ZOO_MY_ID",
                 self.host_name
             ));
         }
     }
 
-    /// Fails if a server that doesn't read the images' variables would ignore one for security.
-    pub(super) fn check_no_protections(&self) -> Result<(), ConfigError> {
+    /// Fails if a server that doesn't read the images' variables would ignore one for security, or
+    /// would run alone although they list an ensemble.
+    pub(super) fn check_nothing_ignored(&self, config: &ServerConfig) -> Result<(), ConfigError> {
         if self.variables.value(IN_IMAGE).is_none() {
             return Ok(());
         }
         // An invalid variable may be an incomplete request for a protection.
         let entries = self.variables.entries(&mut Vec::new())?;
-        let mut protections = entries.0.into_iter().filter(|(key, _)| is_protection(key));
-        match protections.find_map(|(_, entry)| entry.variable) {
-            Some(variable) => Err(environment_error(format!(
-                "{variable} concerns security, but has no effect on this command: start the \
-                 server with `roo server --container`, or remove the variable"
-            ))),
-            None => Ok(()),
-        }
+        let variables = |fits: fn(&str) -> bool| {
+            let found = entries.0.iter().filter(move |(key, _)| fits(key));
+            found.filter_map(|(_, entry)| entry.variable.as_ref())
+        };
+        let second_server = variables(|key| key.starts_with("server.")).nth(1);
+        let (variable, what) = match (variables(is_protection).next(), second_server) {
+            (Some(variable), _) => (variable, "concerns security"),
+            (_, Some(variable)) if config.ensemble.is_none() => (variable, "lists an ensemble"),
+            _ => return Ok(()),
+        };
+        Err(environment_error(format!(
+            "{variable} {what}, but has no effect on this command: start the server with `roo \
+             server --container`, or remove the variable"
+        )))
     }
 
-    /// Fails if the server would ignore data on the container's volumes.
+    /// Fails if the server would ignore data on the container's volumes, or keep its own beside them.
     pub(super) fn check_volumes(&self, config: &ServerConfig) -> Result<(), ConfigError> {
         let (data, logs) = (config.data_dir.as_path(), config.data_log_dir.as_path());
-        if self.variables.is_on(IGNORE_OTHER_DATA)? {
-            return Ok(());
+        if !self.variables.is_on(IGNORE_OTHER_DATA)? {
+            self.check_no_ignored_data(config)?;
         }
+        self.volumes.check_data_lasts(data, logs)
+    }
+
+    fn check_no_ignored_data(&self, config: &ServerConfig) -> Result<(), ConfigError> {
+        let (data, logs) = (config.data_dir.as_path(), config.data_log_dir.as_path());
         // Confluent's image has the same volumes, so nothing is hidden that it could see.
         if !self.variables.is_for(&CONFLUENT) || self.variables.value("ZOO_DATA_DIR").is_some() {
             self.volumes.check_not_hidden(data)?;
@@ -408,20 +532,20 @@ impl Container {
     }
 
     /// If root has started the server through the entry point, gives the directories to the server's
-    /// user, and starts again as that user. Returns a warning if that is impossible. `host_dir` is
-    /// the directory of `roo init`, if the server uses it.
-    pub(super) fn drop_root(
+    /// user, and starts again as that user. Returns a warning if that is impossible.
+    /// `other_dirs` are those that the server needs besides the two for its data.
+    pub(super) fn drop_root<'a>(
         &self,
-        config: &ServerConfig,
-        host_dir: Option<&Path>,
+        config: &'a ServerConfig,
+        other_dirs: impl Iterator<Item = &'a PathBuf>,
     ) -> Option<String> {
         self.variables
             .value(DROP_ROOT)
             .filter(|_| geteuid().is_root())?;
         let [former, ..] = self.variables.likely_images();
         let (user, group) = self.volumes.owner(&config.data_dir, former);
-        let dirs = [config.data_dir.as_path(), config.data_log_dir.as_path()];
-        for dir in dirs.into_iter().chain(host_dir) {
+        let dirs = [&config.data_dir, &config.data_log_dir];
+        for dir in dirs.into_iter().chain(other_dirs) {
             if config.datadir_autocreate {
                 // The server reports a directory that it can't create.
                 let _ = fs::create_dir_all(dir);
@@ -447,12 +571,14 @@ impl Container {
     }
 }
 
-/// Whether the lines describe a fixed ensemble without this server.
-fn is_unlisted(id: &str, lines: &Lines) -> bool {
-    let servers = lines.keys().filter(|key| key.starts_with("server."));
-    let may_join = lines.contains_key("peerType")
-        || lines.get("reconfigEnabled").is_some_and(|it| it == "true");
-    servers.count() > 1 && !may_join && !lines.contains_key(&format!("server.{id}"))
+/// Whether the settings describe a fixed ensemble without this server.
+fn is_unlisted(id: &str, ensemble: &Ensemble, settings: &Settings) -> bool {
+    let may_join =
+        settings.text("peerType").is_some() || settings.text("reconfigEnabled") == Some("true");
+    let is_listed = id
+        .parse()
+        .is_ok_and(|id| ensemble.members.contains_key(&ServerId(id)));
+    ensemble.members.len() > 1 && !may_join && !is_listed
 }
 
 fn write_error(path: &Path, error: &io::Error) -> ConfigError {

@@ -73,7 +73,7 @@ impl ConfigSource<'_> {
     fn reload(&mut self, server: &RunningServer) -> bool {
         let mut settings = Settings::default();
         let config = match configure(&mut settings, self.arguments, Purpose::Start) {
-            Ok(config) => config,
+            Ok((config, _)) => config,
             Err(error) => {
                 tracing::error!("received SIGHUP, but cannot reload the configuration: {error}");
                 return false;

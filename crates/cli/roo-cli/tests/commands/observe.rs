@@ -1,13 +1,16 @@
 //! `roo observe`, on an ensemble of RooKeeper servers. `e2e mixed` tests it with Apache's.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use roo_testkit::cluster::Cluster;
+use roo_testkit::session::Session;
 use roo_testkit::text::assert_contains;
 
 use crate::support::Output;
 use crate::support::ensemble::Ensemble;
-use crate::support::process::{Server, roo};
+use crate::support::process::{Server, cluster, roo};
 
 fn observe(ensemble: &Ensemble<'_>, dir: &Path) -> Command {
     let secret = dir.join("ensemble/1/roo.secret");
@@ -43,4 +46,87 @@ fn an_observer_serves_and_comes_back() {
 
     let mut other = observe(&ensemble, dir.path());
     Output::of(other.args(["--id", "77"])).refused(2, "belongs to observer");
+}
+
+const LOGIN: [(&str, &str); 2] = [("ROO_USER", "ann"), ("ROO_PASSWORD", "one")];
+
+/// Starts an ensemble that requires [`LOGIN`]. Returns it, and its lines for the users and the secret.
+fn ensemble_with_logins(dir: &Path) -> (Cluster, String, String) {
+    let users = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required \
+                 user_ann=\"one\"; };";
+    fs::write(dir.join("jaas.conf"), users).unwrap();
+    fs::write(dir.join("secret"), "0123456789abcdef".repeat(4)).unwrap();
+    let jaas = format!(
+        "java.security.auth.login.config={}/jaas.conf",
+        dir.display()
+    );
+    let secret = format!("peer.secretFile={}/secret", dir.display());
+    let provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+    let lines = [
+        &jaas,
+        &secret,
+        provider,
+        "sessionRequireClientSASLAuth=true",
+    ];
+    (cluster(&dir.join("ensemble"), 3, &lines), jaas, secret)
+}
+
+fn assert_closed(observer: &Server) {
+    const REQUIRE_SASL_AUTH: i32 = -124;
+    assert!(observer.address.ip().is_loopback(), "{}", observer.address);
+    let mut session = Session::open_soon(observer.address).unwrap();
+    assert_eq!(
+        session.try_create("/a", b"").unwrap().error,
+        REQUIRE_SASL_AUTH
+    );
+}
+
+#[test]
+fn an_observer_serves_only_this_machine_and_requires_a_login_if_its_ensemble_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut ensemble, jaas, secret) = ensemble_with_logins(dir.path());
+    let member = ensemble[0].address().to_string();
+    let command = |words: &[&str]| {
+        let mut command = roo();
+        command.args(words).arg(format!("-D{secret}"));
+        command.current_dir(&dir).envs(LOGIN);
+        command
+    };
+    let observe = || command(&["observe", &member, "--data-dir=observer", "--client-port=0"]);
+    let serve = |options: &[&str]| command(&[&["server", "observer/zoo.cfg"], options].concat());
+    assert_closed(&Server::start(observe()));
+
+    // The operator opens the port, and gives the observer the ensemble's users.
+    let observer = Server::start(serve(&[
+        "-DclientPortAddress=0.0.0.0",
+        &format!("-D{jaas}"),
+    ]));
+    assert!(observer.address.ip().is_unspecified());
+    let address = format!("127.0.0.1:{}", observer.address.port());
+    Output::of(roo().args(["ls", "/", "--server", &address]).envs(LOGIN)).assert_code(0);
+    drop(observer);
+    Output::of(&mut serve(&["-Denforce.auth.enabled=false"]))
+        .assert_code(2)
+        .assert_err("requires a login");
+
+    // An earlier release has written the file, or the ensemble was open at that time.
+    let file = dir.path().join("observer/zoo.cfg");
+    let text = fs::read_to_string(&file).unwrap();
+    let is_old = |line: &&str| !line.contains("auth") && !line.starts_with("clientPortAddress");
+    let old = Vec::from_iter(text.lines().filter(is_old)).join("\n");
+    fs::write(&file, &old).unwrap();
+    let checked = Output::of(&mut serve(&["--check"]));
+    checked.assert_code(0).assert_err("requires a login");
+    checked.assert_err("clientPortAddress");
+    assert_eq!(fs::read_to_string(&file).unwrap(), old);
+    for command in [observe(), serve(&[])] {
+        fs::write(&file, &old).unwrap();
+        assert_closed(&Server::start(command));
+    }
+
+    // The observer may start before its ensemble.
+    ensemble.kill_all().unwrap();
+    let observer = Server::start(serve(&[]));
+    ensemble.restart_all().unwrap();
+    assert_closed(&observer);
 }

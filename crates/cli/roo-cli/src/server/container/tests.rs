@@ -9,6 +9,8 @@ use tempfile::TempDir;
 use super::images::PRESET;
 use super::*;
 
+mod lasting;
+
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 const CONFLUENT_PORT: (&str, &str) = ("ZOOKEEPER_CLIENT_PORT", "2181");
@@ -35,6 +37,7 @@ impl Machine {
         let mount = |(path, name): (&&str, String)| Mount {
             source: format!("/volumes/{name}/_data").into(),
             target: path.into(),
+            is_in_memory: false,
         };
         let machine = Self {
             root: tempfile::tempdir().unwrap(),
@@ -43,6 +46,15 @@ impl Machine {
         };
         fs::create_dir(machine.path("/conf")).unwrap();
         machine
+    }
+
+    fn with_tmpfs(mut self, path: &str) -> Self {
+        self.mounts.push(Mount {
+            source: "/".into(),
+            target: path.into(),
+            is_in_memory: true,
+        });
+        self
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -64,24 +76,32 @@ impl Machine {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), value.replace('@', root));
         Container {
             variables: Variables(PRESET.iter().chain(variables).map(owned).collect()),
+            options: Entries::default(),
             host_name: self.host_name.into(),
             volumes: Volumes::new(self.root.path(), &self.mounts),
             purpose: Purpose::Start,
         }
     }
 
-    fn settings(&self, variables: Pairs<'_>) -> Result<Settings, ConfigError> {
-        let mut settings = Settings::default();
-        self.container(variables).configure(&mut settings)?;
-        Ok(settings)
+    fn settings(&self, variables: Pairs<'_>) -> Result<(Settings, Option<Move>), ConfigError> {
+        let (mut settings, container) = (Settings::default(), self.container(variables));
+        let own = container.variables.0.clone().into_iter();
+        let own = own.map(|(name, value)| (name.into(), value.into()));
+        let planned = container.configure(&mut settings, |it| it.environment(own))?;
+        Ok((settings, planned))
     }
 
     /// The configuration and its warnings, or the error, without the root directory in texts.
     fn start(&self, variables: Pairs<'_>) -> Result<(ServerConfig, String), String> {
         let start = || {
-            let mut settings = self.settings(variables)?;
-            let config = settings.config()?;
-            self.container(variables).check_volumes(&config)?;
+            let container = self.container(variables);
+            let (mut settings, planned) = self.settings(variables)?;
+            let mut config = settings.config()?;
+            if container.move_files(planned.as_ref(), &config)?.is_some() {
+                (settings, _) = self.settings(variables)?;
+                config = settings.config()?;
+            }
+            container.check_volumes(&config)?;
             Ok((config, self.plain(&settings.warnings.join("\n"))))
         };
         start().map_err(|error: ConfigError| self.plain(&error.to_string()))
@@ -213,7 +233,7 @@ fn each_of_confluents_variables_for_security_sets_its_key() {
         .copied()
         .chain(others.split(' '));
     for key in parts.chain(listed.map(Into::into)) {
-        let variable = roo_config::keys::variable(&key).replacen("ROO", "ZOOKEEPER", 1);
+        let variable = keys::variable(&key).replacen("ROO", "ZOOKEEPER", 1);
         let text = Machine::new(&[]).generated(&[CONFLUENT_PORT, (&variable, "value")]);
         assert_contains(&text, &format!("{key}=value "));
     }
@@ -246,7 +266,7 @@ fn a_server_that_reads_no_variables_refuses_even_an_incomplete_request_for_prote
     let check = |variables: Pairs<'_>| {
         let container = Machine::new(&[]).container(variables);
         container
-            .check_no_protections()
+            .check_nothing_ignored(&ServerConfig::default())
             .map_err(|it| it.to_string())
     };
     let (in_image, tls) = ((IN_IMAGE, "1"), ("ZOO_TLS_CLIENT_ENABLE", "yes"));
@@ -386,11 +406,7 @@ fn files_stay_where_they_are_and_new_ones_go_to_the_users_volumes() {
             &["/data/version-2/log.1"],
             ["/data", "/data"],
         ),
-        (
-            &["/data"],
-            &["/datalog/version-2/log.1"],
-            ["/data", "/datalog"],
-        ),
+        (&[], &["/datalog/version-2/log.1"], ["/data", "/datalog"]),
         (&["/bitnami"], &[], [BITNAMIS, BITNAMIS]),
         (&["/bitnami/zookeeper/certs"], &[], ["/data", "/datalog"]),
         (&CONFLUENTS, &[], CONFLUENTS),
@@ -489,9 +505,37 @@ fn a_volume_of_the_image_must_not_hide_the_users_data() {
 #[test]
 fn a_server_finds_its_number_by_its_host_name_and_keeps_it() {
     let three = "server.3=zk-0.zk.default.svc:2888 server.4=ZK-1:2888 server.5=other:2888";
+    let centres = "server.1=zk.dc1:2888 server.2=zk.dc2:2888 server.3=zk.dc3:2888";
     for (host_name, servers, id) in [
         ("zk-0", three, Some("3\n")),
         ("zk-1.zk.default.svc", three, Some("4\n")),
+        ("zk.dc2", centres, Some("2\n")),
+        ("ZK.dc3.example.com", centres, Some("3\n")),
+        ("zk.dc4", centres, None),
+        ("zk", centres, None),
+        (
+            "zk.a",
+            "server.1=zk.a.b:2888 server.2=zk.a:2888",
+            Some("2\n"),
+        ),
+        (
+            "zk.b",
+            "server.1=zk.a.c:2888 server.2=zk.b.c:2888",
+            Some("2\n"),
+        ),
+        ("zk", "server.1=zk:2888 server.2=zk:2889", None),
+        (
+            "zk",
+            "server.1=zk.a:2888 server.2=0.0.0.0:2888",
+            Some("2\n"),
+        ),
+        ("zk", "server.1=0.0.0.0:2888 server.2=0.0.0.0:2889", None),
+        (
+            "b.local",
+            "server.1=a.net:2888 server.2=b.net:2888",
+            Some("2\n"),
+        ),
+        ("10.0.0.3", "server.1=10.0.0.1:2888 server.2=b:2888", None),
         ("pod-7", three, None),
         ("3f1c9a2b7d10", three, None),
         ("3f1c9a2b7d10", "server.7=localhost:2888", Some("7\n")),

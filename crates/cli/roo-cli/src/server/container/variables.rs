@@ -148,7 +148,8 @@ impl Variables {
             .last()
     }
 
-    /// The settings of the variables, and the defaults, except those for the directories.
+    /// The settings of the variables, and the defaults, except those for the directories and the
+    /// client port.
     pub(super) fn entries(&self, warnings: &mut Vec<String>) -> Result<Entries, ConfigError> {
         let mut entries = Entries::default();
         for name in self.0.keys() {
@@ -184,7 +185,6 @@ impl Variables {
         if !self.has_java_flag("admin.serverAddress") {
             entries.set_default("admin.serverAddress", "0.0.0.0");
         }
-        self.add_client_port(&mut entries)?;
         if self
             .value("ZOO_LOG4J_PROP")
             .is_some_and(|it| it.contains("FILE"))
@@ -320,14 +320,20 @@ impl Variables {
     }
 
     /// Opens the port without TLS wherever the former image did.
-    fn add_client_port(&self, entries: &mut Entries) -> Result<(), ConfigError> {
+    pub(super) fn add_client_port(&self, entries: &mut Entries) -> Result<(), ConfigError> {
         let lines = entries.0.iter().filter(|it| it.0.starts_with("server."));
-        let lines: Vec<bool> = lines.map(|(_, it)| it.value.contains(';')).collect();
+        let lines = lines
+            .map(|(_, it)| it.value.as_str())
+            .chain(entries.get("peers"));
+        let lines: Vec<bool> = lines.map(|it| it.contains(';')).collect();
         let is_official = !self.is_for(&BITNAMI) && !self.is_for(&CONFLUENT);
         // The port in the official image's default line would contradict `clientPortAddress`.
         if lines.is_empty() && is_official && entries.get("clientPortAddress").is_none() {
             let port = entries.get("clientPort").unwrap_or("2181");
-            entries.set_default("server.1", &format!("localhost:2888:3888;{port}"));
+            // A line can't have port 0, or stand beside a dynamic file.
+            if port != "0" && entries.get("dynamicConfigFile").is_none() {
+                entries.set_default("server.1", &format!("localhost:2888:3888;{port}"));
+            }
             return Ok(());
         }
         // Bitnami's image keeps that port beside the one with TLS, except in its latest versions.

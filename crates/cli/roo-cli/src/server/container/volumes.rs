@@ -1,31 +1,39 @@
 //! Finds a server's data on the volumes of its container, whichever image has written it.
 
 use std::collections::VecDeque;
-use std::fs;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use roo_config::ConfigError;
 use roo_os::disk::Mount;
 use roo_proto::ids::ServerId;
 use roo_store::data_dir::{self, DataDir, LOCK_FILE, VERSION_DIR, read_my_id};
-use roo_store::disk::OsDisk;
+use roo_store::disk::{Disk as _, OsDisk};
 use roo_store::file_name::{list_logs, list_snapshots};
+use roo_store::metadata::log_location::PAIR_FILE;
+use roo_store::metadata::meta_file;
 
 use super::images::{IGNORE_OTHER_DATA, IMAGES, Image, OFFICIAL};
+use super::moving::{self, Move};
 use super::variables::Entries;
 
 /// The search for data goes this many directories deep into a volume, and reads this many names.
 const MAX_DEPTH: usize = 4;
 const MAX_NAMES: usize = 20_000;
 
-/// What a directory is on, from the least durable to the most.
+/// Where the other images' servers can write without a volume.
+const SCRATCH_DIRS: [&str; 3] = ["/tmp", "/var/tmp", "/var/lib/zookeeper"];
+
+/// What a directory is on, from the worst place for new files to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Storage {
     Container,
     /// A volume that the engine has made because the image declares it. Only Compose passes it on
     /// to the next container.
     AnonymousVolume,
+    /// A tmpfs, which the user has chosen, although it's empty after each restart.
+    Memory,
     /// A named volume, or a directory of the host.
     UserVolume,
 }
@@ -52,7 +60,9 @@ impl Volumes {
                 .iter()
                 .rfind(|it| *it != "_data")?
                 .as_encoded_bytes();
-            let storage = if name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit) {
+            let storage = if mount.is_in_memory {
+                Storage::Memory
+            } else if name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit) {
                 Storage::AnonymousVolume
             } else {
                 Storage::UserVolume
@@ -82,15 +92,28 @@ impl Volumes {
             .map_or(Storage::Container, |it| it.1)
     }
 
+    /// Like [`Self::storage`], for a server's files in `dir`, which may be behind a symbolic link.
+    fn storage_of_files(&self, dir: &Path) -> Storage {
+        let files = dir.join(VERSION_DIR);
+        let files = std::path::absolute(&files).unwrap_or(files);
+        let real = files.ancestors().find_map(|it| it.canonicalize().ok());
+        let real = real.map_or(Storage::Container, |it| self.storage(&it));
+        real.max(self.storage(&files))
+    }
+
+    /// Whether the user has mounted or linked this file, so that it must stay where it is.
+    pub(super) fn is_provided(&self, file: &Path) -> bool {
+        file.is_symlink() || self.mounts.iter().any(|mount| mount.0 == file)
+    }
+
     /// The image that keeps its data in this directory, or else the official one.
     fn image_of(&self, data: &Path) -> &'static Image {
         let image = IMAGES.iter().find(|it| self.path(it.data_dir) == data);
         image.unwrap_or(&&OFFICIAL)
     }
 
-    /// Sets `dataDir` and `dataLogDir`, unless variables have. Existing files stay where they are.
-    /// New ones go where the former image would put them, unless the next container would then lack
-    /// some of them.
+    /// Sets `dataDir` and `dataLogDir`, unless variables have. They are where the files are, or
+    /// where the former image would put them. [`Self::plan_move`] has the last word.
     pub(super) fn choose_directories(
         &self,
         likely_images: [&Image; 3],
@@ -113,23 +136,104 @@ impl Volumes {
         if logs == data || is_same_dir(&logs, &data) || entries.get("dataLogDir").is_some() {
             return Ok(());
         }
-        let is_separate = if has_logs(&logs) || has_logs(&data) {
-            has_logs(&logs)
-        } else {
-            let storage = self.storage(&logs);
-            logs.join(VERSION_DIR).exists()
-                || (storage != Storage::Container && storage >= self.storage(&data))
+        let storages = (self.storage(&data), self.storage(&logs));
+        let is_separate = match storages {
+            (Storage::AnonymousVolume, Storage::UserVolume) => true,
+            _ if moving::is_interrupted(&OsDisk, &data) => true,
+            _ if has_logs(&logs) || has_logs(&data) => has_logs(&logs),
+            _ if logs.join(VERSION_DIR).exists() => true,
+            (Storage::Container, _) => false,
+            (of_data, of_logs) => of_logs >= of_data,
         };
         if is_separate {
             entries.set_default("dataLogDir", &logs.to_string_lossy());
-        } else if self.storage(&logs) == Storage::UserVolume {
-            let (data, logs) = (data.display(), logs.display());
-            warnings.push(format!(
-                "the volume at {logs} stays empty, because the transaction logs are in {data}: to \
-                 use it, stop the server and move {data}/{VERSION_DIR}/log.* to {logs}/{VERSION_DIR}"
-            ));
+        } else if storages.1 == Storage::UserVolume {
+            warnings.push(unused_log_volume(&data, &logs));
         }
         Ok(())
+    }
+
+    /// Decides whether all files belong into one of the two directories. `None` also leaves
+    /// directories that don't belong together to the server's start, which refuses or repairs them.
+    pub(super) fn plan_move(
+        &self,
+        data: &Path,
+        logs: &Path,
+        warnings: &mut Vec<String>,
+    ) -> Option<Move> {
+        use Storage::{AnonymousVolume, UserVolume};
+        if self.mounts.is_empty() || data == logs || is_same_dir(data, logs) {
+            return None;
+        }
+        let (from, to) = match [data, logs].map(|it| self.storage_of_files(it)) {
+            // The user has added the second volume after a move.
+            [UserVolume, UserVolume] if has_logs(data) && !has_files(logs) => {
+                warnings.push(unused_log_volume(data, logs));
+                (logs, data)
+            }
+            [UserVolume, UserVolume] if has_snapshots(logs) && !has_files(data) => {
+                let (data_name, logs_name) = (data.display(), logs.display());
+                warnings.push(format!(
+                    "the volume at {data_name} stays empty, because all files are in {logs_name}: \
+                     to use it, stop the server and move all but {VERSION_DIR}/log.* there"
+                ));
+                (data, logs)
+            }
+            [UserVolume, other] if other != UserVolume => (logs, data),
+            [AnonymousVolume, UserVolume] => (data, logs),
+            _ => return None,
+        };
+        let is_interrupted = moving::is_interrupted(&OsDisk, to);
+        let is_paired = logs.join(VERSION_DIR).join(PAIR_FILE).exists();
+        let planned = Move {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            is_from_data_dir: from == data,
+            is_pending: is_interrupted || has_files(from),
+            has_separate_logs: is_interrupted || has_logs(logs) || (is_paired && !has_logs(data)),
+        };
+        let is_safe = if planned.is_pending {
+            let is_mixed = has_snapshots(logs) || (has_logs(data) && has_logs(logs));
+            is_interrupted || (!is_mixed && planned.has_matching_dirs(&OsDisk))
+        } else {
+            let is_whole = to.join(meta_file::NAME).exists() || (has_snapshots(to) && has_logs(to));
+            let lacks_snapshots = is_paired && has_logs(logs);
+            is_whole || (!lacks_snapshots && self.check_not_hidden(from).is_ok())
+        };
+        is_safe.then_some(planned)
+    }
+
+    /// Fails if the data would disappear with the container, although the user has mounted a volume
+    /// for it. Without such a volume, the container is meant to be thrown away.
+    pub(super) fn check_data_lasts(&self, data: &Path, logs: &Path) -> Result<(), ConfigError> {
+        let is_scratch = match self.storage_of_files(data) {
+            Storage::UserVolume => return Ok(()),
+            Storage::AnonymousVolume if has_files(data) => return Ok(()),
+            Storage::AnonymousVolume | Storage::Memory => true,
+            Storage::Container => SCRATCH_DIRS
+                .iter()
+                .any(|it| data.starts_with(self.path(it))),
+        };
+        // Where the former image starts, a volume with other files may have another purpose.
+        let is_for_data = |dir: &PathBuf| {
+            self.storage(dir) == Storage::UserVolume
+                && (!is_scratch || !has_foreign_files(dir) || has_files(dir))
+        };
+        let usual = IMAGES
+            .iter()
+            .map(|it| it.data_dir)
+            .chain([OFFICIAL.log_dir]);
+        let mut dirs = usual.map(|it| self.path(it)).chain([logs.to_owned()]);
+        let Some(volume) = dirs.find(is_for_data) else {
+            return Ok(());
+        };
+        let volume = volume.display();
+        let problem = format!(
+            "the data would disappear with this container, because this directory isn't on the \
+             volume at {volume}: set ZOO_DATA_DIR={volume} (in your own zoo.cfg, dataDir), or \
+             mount that volume here"
+        );
+        Err(data_error(data, problem))
     }
 
     fn choose_data_dir(&self, likely_images: [&Image; 3]) -> Result<PathBuf, ConfigError> {
@@ -287,6 +391,14 @@ pub(super) fn change_owner(path: &Path, user: u32) {
     }
 }
 
+fn unused_log_volume(data: &Path, logs: &Path) -> String {
+    let (data, logs) = (data.display(), logs.display());
+    format!(
+        "the volume at {logs} stays empty, because the transaction logs are in {data}: to use it, \
+         stop the server and move {data}/{VERSION_DIR}/log.* to {logs}/{VERSION_DIR}"
+    )
+}
+
 /// An unreadable directory counts as used, so that the server's start reports the error.
 fn has_snapshots(dir: &Path) -> bool {
     let found = list_snapshots(&OsDisk, &dir.join(VERSION_DIR));
@@ -298,11 +410,23 @@ fn has_logs(dir: &Path) -> bool {
     found.map_or_else(|error| !error.is_missing(), |it| !it.is_empty())
 }
 
-/// Whether a directory has anything that neither a server nor a new file system puts there.
+fn has_files(dir: &Path) -> bool {
+    let found = OsDisk.list(&dir.join(VERSION_DIR));
+    found.map_or_else(
+        |error| error.kind() != io::ErrorKind::NotFound,
+        |it| !it.is_empty(),
+    )
+}
+
+/// Whether a directory has anything that neither a server nor a new file system puts there, except
+/// hidden files such as `.gitkeep`.
 fn has_foreign_files(dir: &Path) -> bool {
     let usual = ["myid", "lost+found", LOCK_FILE, VERSION_DIR];
     let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.any(|entry| !usual.iter().any(|name| entry.file_name() == *name))
+    entries.any(|entry| {
+        let name = entry.file_name();
+        !usual.iter().any(|it| name == *it) && !name.as_encoded_bytes().starts_with(b".")
+    })
 }
 
 /// A directory of the host may be mounted at several paths.
@@ -311,7 +435,7 @@ fn is_same_dir(one: &Path, other: &Path) -> bool {
     id(one).is_some() && id(one) == id(other)
 }
 
-fn data_error(dir: &Path, problem: String) -> ConfigError {
+pub(super) fn data_error(dir: &Path, problem: String) -> ConfigError {
     ConfigError {
         exit_code: roo_config::EXIT_DATA_DIRECTORY,
         ..ConfigError::at(dir.display().to_string(), problem)

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use roo_testkit::servers::{free_ports, root};
+use roo_testkit::servers::{free_port, free_ports, root};
 use roo_testkit::wait::{WAIT_TIMEOUT, await_true};
 
 use crate::support::process::{Server, configured, roo};
@@ -22,6 +22,56 @@ fn container(dir: &Path, port: u16) -> Command {
     command.env("ZOO_SERVERS", line);
     command.env("ZOO_ADMINSERVER_ENABLED", "false");
     command
+}
+
+/// `roo server` with these options in the image, whose directories are below `dir`.
+fn in_image(dir: &Path, options: &str) -> Command {
+    let mut command = roo();
+    command.arg("server").args(options.split_whitespace());
+    command.current_dir(dir).env("ROOKEEPER_IN_IMAGE", "1");
+    command.env("ZOO_CONF_DIR", dir);
+    for variable in ["ZOO_DATA_DIR", "ZOO_DATA_LOG_DIR"] {
+        command.env(variable, dir.join("volume"));
+    }
+    // Other tests have servers and data on this machine.
+    command.envs([("ZOOCFG", "zoo.cfg"), ("ZOO_IGNORE_OTHER_DATA", "yes")]);
+    command
+}
+
+#[test]
+fn options_add_to_the_settings_of_the_image_and_its_health_check_knows_them() {
+    let (port, peer) = (free_port().unwrap(), free_port().unwrap());
+    for options in [
+        format!("--client-port {port}"),
+        format!("-Dzookeeper.clientPort={port} -DclientPortAddress=127.0.0.1"),
+        format!("--id 2 --peers 2=127.0.0.1:{peer} --client-port {port}"),
+        format!("-Dserver.2=127.0.0.1:{peer};{port} -DstandaloneEnabled=false"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = Server::start(in_image(dir.path(), &options));
+        assert_eq!(server.address.port(), port);
+        assert!(dir.path().join("volume/version-2").exists(), "{options}");
+        Output::of(&mut in_image(dir.path(), "--container --alive")).assert_code(0);
+    }
+}
+
+#[test]
+fn no_command_turns_a_member_of_zoo_servers_into_a_standalone_server() {
+    let dir = tempfile::tempdir().unwrap();
+    let [port, own, other] = [(); 3].map(|()| free_port().unwrap());
+    let servers = format!("server.1=127.0.0.1:{other} server.2=127.0.0.1:{own}");
+    let command = |options: String| {
+        let mut command = in_image(dir.path(), &options);
+        command.envs([("ZOO_SERVERS", &*servers), ("ZOO_MY_ID", "2")]);
+        command
+    };
+    let server = Server::start(command(format!("--client-port {port}")));
+    Output::of(&mut command(format!("--status --client-port {port}")))
+        .assert_code(1)
+        .assert_err("not currently serving");
+    drop(server);
+    let output = Output::of(&mut command(format!("--check {port} other")));
+    output.assert_code(2).assert_err("ZOO_SERVERS");
 }
 
 #[test]

@@ -1,0 +1,66 @@
+//! The steps between reading the configuration and starting the server, for containers and for
+//! `roo observe`. `--check` gets the same errors, and a warning for each change that a start would make.
+
+use roo_config::parse::Settings;
+use roo_config::{ConfigError, ServerConfig};
+
+use super::container::{Container, Purpose};
+use super::{ServerArguments, configure, observer};
+
+/// Reads the configuration, and reads it again after each step that has changed its files.
+pub(super) fn configure_and_prepare(
+    settings: &mut Settings,
+    arguments: &ServerArguments,
+) -> Result<ServerConfig, ConfigError> {
+    let purpose = arguments.purpose();
+    let mut notes = settings.warnings.clone();
+    let (mut config, planned) = configure(settings, arguments, purpose)?;
+    let is_start = purpose == Purpose::Start;
+    if arguments.supervised || !(is_start || arguments.check) {
+        return Ok(config);
+    }
+    let mut configure_again = |settings: &mut Settings, note| {
+        notes.push(note);
+        *settings = Settings::default();
+        settings.warnings.clone_from(&notes);
+        configure(settings, arguments, purpose).map(|(config, _)| config)
+    };
+    let container = Container::from_environment(purpose);
+    if !arguments.is_container() {
+        container.check_nothing_ignored(&config)?;
+    }
+    let pending = planned.as_ref().filter(|it| it.is_pending);
+    if pending.is_none() {
+        container.check_volumes(&config)?;
+    }
+    if is_start {
+        let host_dir = arguments.config.host_dir().map(|it| it.0);
+        let moved_dirs = planned.iter().flat_map(|it| [&it.from, &it.to]);
+        let warning = container.drop_root(&config, moved_dirs.chain(&host_dir));
+        if let Some(note) = container.move_files(planned.as_ref(), &config)? {
+            config = configure_again(settings, note)?;
+            container.check_volumes(&config)?;
+        }
+        settings.warnings.extend(warning);
+    } else if let Some(pending) = pending {
+        settings
+            .warnings
+            .push(format!("the next start moves {pending}"));
+    }
+    if let Some(file) = arguments.observer_file()
+        && observer::is_too_open(&config, &arguments.observed)
+    {
+        observer::check_not_turned_off(file, settings)?;
+        let note = format!(
+            "the ensemble requires a login, so this observer does from now on: to admit its \
+             clients, copy its settings for logins to {}",
+            file.display()
+        );
+        if is_start {
+            observer::require_logins(file)?;
+            return configure_again(settings, note);
+        }
+        settings.warnings.push(note);
+    }
+    Ok(config)
+}
