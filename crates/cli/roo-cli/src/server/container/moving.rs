@@ -13,7 +13,7 @@ use roo_proto::ids::WallTime;
 use roo_store::data_dir::{DataDir, LOCK_FILE, VERSION_DIR};
 use roo_store::disk::{Disk, DiskLock, OpenMode, small_file};
 use roo_store::file_name::{TEMPORARY_PREFIX, list_logs};
-use roo_store::metadata::log_location::PAIR_FILE;
+use roo_store::metadata::log_location::{PAIR_FILE, require_apaches_logs};
 use roo_store::metadata::meta_file;
 use roo_store::recovery::{PlanInputs, StartPlan};
 
@@ -75,7 +75,8 @@ impl Move {
             now: WallTime(0),
             is_forced: false,
         };
-        StartPlan::read(disk, &DataDir::unlocked(data, logs), inputs).is_ok()
+        require_apaches_logs(disk, data, logs).is_ok()
+            && StartPlan::read(disk, &DataDir::unlocked(data, logs), inputs).is_ok()
     }
 
     /// Moves the server's files, except those that `must_stay`. Returns whether there were any.
@@ -94,6 +95,7 @@ impl Move {
         let _locks = locks.collect::<io::Result<Vec<_>>>()?;
         let contents = self.contents(disk, must_stay)?;
         let marker = self.to.join(MARKER);
+        let is_repeated = is_interrupted(disk, &self.to);
         if self.is_pending {
             disk.open(&marker, OpenMode::Create)?.sync_data()?;
             disk.sync_dir(&self.to)?;
@@ -102,6 +104,10 @@ impl Move {
             // Give the space back. Besides, the former image refuses files in both directories.
             for file in contents.files.iter().filter(|_| self.is_pending) {
                 let _ = disk.remove(&self.to.join(file));
+            }
+            // The operator may go on differently, and the marker would switch off the checks of a later move.
+            if !is_repeated {
+                let _ = disk.remove(&marker);
             }
             return Err(error);
         }
@@ -259,6 +265,7 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use roo_store::disk::OsDisk;
     use roo_store::disk::simulated::{Crash, SimDisk};
 
     use super::*;
@@ -301,6 +308,28 @@ mod tests {
             has_separate_logs: true,
         };
         planned.run(disk, &|_| false)
+    }
+
+    #[test]
+    fn a_copy_that_fails_leaves_nothing_that_a_later_start_would_trust() {
+        let root = tempfile::tempdir().unwrap();
+        let [from, to] = ["datalog", "data"].map(|it| root.path().join(it));
+        let files = from.join(VERSION_DIR);
+        std::fs::create_dir_all(&files).unwrap();
+        std::fs::write(files.join("log.20"), "records").unwrap();
+        // No file can be renamed to a directory.
+        std::fs::write(files.join("log.1"), "records").unwrap();
+        std::fs::create_dir_all(to.join("version-2/log.1")).unwrap();
+        let planned = Move {
+            from,
+            to,
+            is_from_data_dir: false,
+            is_pending: true,
+            has_separate_logs: true,
+        };
+        planned.run(&OsDisk, &|_| false).unwrap_err();
+        assert!(!is_interrupted(&OsDisk, &planned.to));
+        assert!(!planned.to.join("version-2/log.20").exists() && files.join("log.20").exists());
     }
 
     #[test]

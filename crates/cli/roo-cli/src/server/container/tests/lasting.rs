@@ -186,6 +186,22 @@ fn files_of_two_histories_are_not_mixed() {
 }
 
 #[test]
+fn a_move_does_not_hide_that_the_logs_of_apaches_member_are_missing() {
+    let machine = Machine::new(&["/datalog"]);
+    machine.write("/data/myid", "1");
+    machine.write("/data/version-2/snapshot.0", "");
+    machine.write("/data/version-2/currentEpoch", "1");
+    machine.write("/data/version-2/acceptedEpoch", "1");
+    let servers = [("ZOO_SERVERS", "server.1=a:2888 server.2=b:2888")];
+    let (config, _) = machine.start(&servers).unwrap();
+    let error = roo_server::server::check_data(config).unwrap_err();
+    assert_contains(
+        error.to_string(),
+        "its logs with the latest changes aren't here",
+    );
+}
+
+#[test]
 fn hidden_logs_are_not_taken_for_missing_ones() {
     let file = "dataDir=@/var/lib/zookeeper\ndataLogDir=@/var/lib/zookeeper/log";
     let machine = Machine::new(&["/var/lib/zookeeper"]).with_file(file);
