@@ -53,20 +53,42 @@ pub(super) fn default_to_loopback(file: &Path, settings: &mut Settings) {
     }
 }
 
-/// Whether the members other than `me`, or the servers at the `given` addresses, serve clients
-/// without a login; `None` if none of them answers.
+/// Whether the servers at the `given` addresses, or without any the members other than `me`, serve
+/// clients without a login; `None` if none of them answers.
 pub(crate) fn is_open(ensemble: &Ensemble, me: ServerId, given: &[String]) -> Option<bool> {
     let members = client_addresses(ensemble, DEFAULT_PORT, false).into_iter();
     let members = members.filter_map(|(id, address)| address.filter(|_| id != me));
-    let addresses = Vec::from_iter(members.chain(given.iter().cloned()));
+    // A member's client port may only be a guess, and belong to another ensemble.
+    let addresses = match given {
+        [] => members.collect(),
+        given => given.to_vec(),
+    };
     block_on(async { Ok(serve_anonymous_clients(&addresses, TIMEOUT).await) }).ok()?
 }
 
 /// Whether the observer would serve clients without a login, although its ensemble doesn't.
-pub(super) fn is_too_open(config: &ServerConfig, given: &[String]) -> bool {
-    let member = config.ensemble.as_ref();
-    config.admits_anonymous_clients()
-        && member.is_some_and(|it| is_open(&it.ensemble, it.me, given) == Some(false))
+/// Adds a warning if that is unknown.
+pub(super) fn is_too_open(
+    config: &ServerConfig,
+    given: &[String],
+    warnings: &mut Vec<String>,
+) -> bool {
+    let Some(member) = config
+        .ensemble
+        .as_ref()
+        .filter(|_| config.admits_anonymous_clients())
+    else {
+        return false;
+    };
+    let is_open = is_open(&member.ensemble, member.me, given);
+    if is_open.is_none() {
+        warnings.push(
+            "this observer serves clients without a login, and no member has answered such a client: \
+             if the ensemble requires a login or TLS, copy its settings for that to this observer"
+                .into(),
+        );
+    }
+    is_open == Some(false)
 }
 
 /// Fails if the operator has turned logins off, so that [`require_logins`] would contradict that.

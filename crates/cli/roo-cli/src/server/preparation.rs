@@ -30,7 +30,8 @@ pub(super) fn configure_and_prepare(
         container.check_nothing_ignored(&config)?;
     }
     let pending = planned.as_ref().filter(|it| it.is_pending);
-    if pending.is_none() {
+    // The servers of `roo ensemble up` aren't the container's, and don't belong on its volumes.
+    if pending.is_none() && !arguments.tag_lines {
         container.check_volumes(&config)?;
     }
     if is_start {
@@ -48,7 +49,7 @@ pub(super) fn configure_and_prepare(
             .push(format!("the next start moves {pending}"));
     }
     if let Some(file) = arguments.observer_file()
-        && observer::is_too_open(&config, &arguments.observed)
+        && observer::is_too_open(&config, &arguments.observed, &mut settings.warnings)
     {
         observer::check_not_turned_off(file, settings)?;
         let note = format!(

@@ -127,6 +127,10 @@ fn an_observer_serves_only_this_machine_and_requires_a_login_if_its_ensemble_doe
     // The observer may start before its ensemble.
     ensemble.kill_all().unwrap();
     let observer = Server::start(serve(&[]));
+    let other = dir.path().join("old.cfg");
+    fs::write(&other, &old).unwrap();
+    Output::of(&mut command(&["server", "old.cfg", "--check"]))
+        .assert_err("no member has answered");
     ensemble.restart_all().unwrap();
     assert_closed(&observer);
 }
