@@ -99,7 +99,8 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         }
         ErrorKind::NoAuth => {
             let (permission, node) = match error.operation() {
-                "create" | "create_parents" => ("create (c)", parent),
+                "create" => ("create (c)", parent),
+                "create_parents" => ("create (c)", &*format!("the nearest node above {path}")),
                 "delete" => ("delete (d)", parent),
                 "set" => ("write (w)", path),
                 "set_acl" => ("admin (a)", path),

@@ -112,7 +112,7 @@ pub enum Refusal {
     RootProtected,
     #[error("this needs the operator's credentials, because it bypasses ACLs")]
     NodesProtected,
-    #[error("this needs the operator's credentials")]
+    #[error("this needs the operator's credentials, or another superuser's")]
     SuperuserRequired,
     #[error("the API is off (admin.api.enabled=false)")]
     ApiDisabled,

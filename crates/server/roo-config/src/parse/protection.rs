@@ -100,8 +100,16 @@ impl Settings {
         let value = key.split_once(':').map_or(value, |it| it.1);
         let is_set = self.text(meant).is_some()
             || (ssl::PROPERTIES.contains(&meant) && self.java_properties.contains_key(meant));
-        (status.prevents_start_with(value) && !is_set)
-            .then(|| format!("this key is unknown; did you mean {meant}?"))
+        (status.prevents_start_with(value) && !is_set).then(|| {
+            let prefix = if meant.starts_with("java") {
+                ""
+            } else {
+                "zookeeper."
+            };
+            format!(
+                "this key is unknown; did you mean {meant}? Its Java flag is -D{prefix}{meant}."
+            )
+        })
     }
 }
 

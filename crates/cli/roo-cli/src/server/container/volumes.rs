@@ -230,7 +230,7 @@ impl Volumes {
         let volume = volume.display();
         let problem = format!(
             "the data would disappear with this container, because this directory isn't on the \
-             volume at {volume}: set ZOO_DATA_DIR={volume} (in your own zoo.cfg, dataDir), or \
+             volume at {volume}: set ZOO_DATA_DIR={volume} (or else dataDir or --data-dir), or \
              mount that volume here"
         );
         Err(data_error(data, problem))

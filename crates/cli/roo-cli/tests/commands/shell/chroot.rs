@@ -12,7 +12,7 @@ fn deleteall_refuses_the_root_of_a_chroot_except_in_zkcli() {
     let fixture = Fixture::new("");
     fixture.ok(&args("create -p /app/a/b"));
     for line in ["deleteall /", "deleteall / --dry-run", "shell deleteall /"] {
-        in_app(&fixture, line).refused(1, "cannot be deleted, so nothing was");
+        in_app(&fixture, line).refused(1, "nothing was; name the nodes below it, or /app without");
     }
     fixture.ok(&args("ls /app/a")).assert_out("[b]");
     in_app(&fixture, "deleteall /a").assert_code(0);

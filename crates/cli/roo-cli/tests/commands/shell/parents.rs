@@ -57,7 +57,11 @@ fn an_open_parent_below_a_protected_one_can_be_used() {
     fixture.ok(&[LOGIN, "create", "/a", "", "auth::cdrwa"]);
     fixture.ok(&[LOGIN, "create", "/a/inbox"]);
     fixture.ok(&args("create -p /a/inbox/b"));
-    fixture.fails(&args("create -p /a/other/b"), 1, "permission denied");
+    fixture.fails(
+        &args("create -p /a/other/b"),
+        1,
+        "the ACL of the nearest node above /a/other/b",
+    );
 }
 
 #[test]

@@ -292,8 +292,12 @@ pub(super) async fn delete_all(shell: &mut Shell, args: ParsedArguments) -> Resu
     // for zkCli.sh may rely on deleting their chroot.
     let is_zkcli = matches!(shell.parsing, Parsing::Lenient);
     if path == "/" && (!is_zkcli || client.chroot().is_empty()) {
+        let other_way = match client.chroot() {
+            "" => String::new(),
+            chroot => format!(", or {chroot} without the chroot"),
+        };
         return Err(Failure::failed(format!(
-            "deleteall {path}: this node cannot be deleted, so nothing was; name the nodes below it"
+            "deleteall {path}: this node cannot be deleted, so nothing was; name the nodes below it{other_way}"
         )));
     }
     let tree = Listing::read(&client, path, usize::MAX).await;

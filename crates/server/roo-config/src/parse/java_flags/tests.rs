@@ -334,6 +334,13 @@ fn a_mistyped_flag_does_not_drop_a_protection() {
 }
 
 #[test]
+fn the_error_for_a_flag_without_its_prefix_shows_the_prefix() {
+    let result = beside("java.env", "export JVMFLAGS=-DsslQuorum=true").config();
+    let text = result.unwrap_err().to_string();
+    assert!(text.contains("flag is -Dzookeeper.sslQuorum."), "{text}");
+}
+
+#[test]
 fn mistyped_flags_that_ask_for_no_missing_protection_are_ignored() {
     for flags in [
         "-DsslQuorum=false",
