@@ -157,9 +157,14 @@ fn lay_out_scripts(full: &Path) -> Result<()> {
 
 fn copy_libraries(program: &Path, root: &Path) -> Result<()> {
     for library in platform::shared_libraries(program)? {
-        let copy = root.join(library.trim_start_matches('/'));
+        // The image lacks the cache through which the loader finds the libraries of another compiler.
+        let path = Path::new(&library);
+        let copy = match path.file_name().filter(|_| !library.starts_with("/lib")) {
+            Some(name) => root.join("usr/lib").join(name),
+            None => root.join(library.trim_start_matches('/')),
+        };
         fs::create_dir_all(copy.with_file_name(""))?;
-        fs::copy(&library, copy)?;
+        fs::copy(path, copy)?;
     }
     Ok(())
 }
