@@ -267,20 +267,28 @@ impl Server {
 
     fn await_session(&mut self, index: usize) -> Result<()> {
         let (kind, member) = (self.kind, &mut self.cluster[index]);
+        // While it starts, Apache's server may leave a connection unanswered, and a long wait for that
+        // would count as its time to start.
+        let mut timeout = Duration::from_millis(100);
         // The interval is short, because the time to start is measured.
         let waited = Wait::at_most(START_TIMEOUT)
             .every_ms(1)
             .poll("it opens a session", || {
                 member.check()?;
-                Ok(open_session(kind, member.address()))
+                let began = Instant::now();
+                let opened = open_session(kind, member.address(), timeout);
+                if began.elapsed() >= timeout {
+                    timeout *= 2;
+                }
+                Ok(opened)
             });
         waited.with_context(|| format!("{kind}:\n{}", self.cluster.log_ends()))
     }
 }
 
 /// Opens and closes a session.
-fn open_session(kind: Kind, address: SocketAddr) -> Result<()> {
-    let mut client = Client::over(TcpStream::connect(address)?, Duration::from_secs(5))?;
+fn open_session(kind: Kind, address: SocketAddr, timeout: Duration) -> Result<()> {
+    let mut client = Client::over(TcpStream::connect(address)?, timeout)?;
     // The load generator for etcd waits for a leader.
     if kind != Kind::Etcd {
         client.send_connect(&ConnectRequest::default())?;
