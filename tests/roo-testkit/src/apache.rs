@@ -133,7 +133,7 @@ pub const JVM_OPTIONS: [&str; 4] = [
     ALLOW_NATIVE,
 ];
 
-/// Options of Apache's server when its speed is measured.
+/// Options of Apache's server when its speed is measured. No other collector was faster on two cores.
 pub const FAST_JVM_OPTIONS: &[&str] = &[
     "-XX:+UseG1GC",
     "-XX:+UseCompactObjectHeaders",
