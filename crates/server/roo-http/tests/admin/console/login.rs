@@ -194,7 +194,7 @@ fn an_open_page_learns_that_its_login_has_ended() {
         let mut events = lines.filter(|it| it.starts_with("event: "));
         assert_eq!(events.next().unwrap(), "event: ensemble");
         end_login(&eve);
-        await_true("the page is told", || {
+        await_true("the page learns that its login has ended", || {
             events.next().unwrap() == "event: signed-out"
         });
         assert_eq!(eve.get("me")["user"], json!(null));
