@@ -35,6 +35,7 @@ pub(crate) const MODES: &[Mode] = &[
     mode(&["--lost-majority"], ["8", "100"]),
     mode(&["--operator"], ["8", "100"]),
     mode(&["--members"], ["4", "50"]),
+    mode(&["--twins"], ["20", "500"]),
 ];
 
 /// Builds the simulator with optimisation and all assertions, and returns the program. The known bugs

@@ -133,7 +133,16 @@ fn check(world: &mut World, order: &Order, mut running: Vec<usize>, absent: &[us
     for &server in absent {
         start(world, server);
         running.push(server);
-        write(world, |world| all_serve(world, &running));
+        // A server that was given up gets no data without a secret, but it must store the new list.
+        let has_returned = |world: &World, at: usize| {
+            let (process, active) = (&world.servers[at], world.active());
+            let stored = process.zab().map(|it| it.recorded_ensemble().version);
+            let is_given_up = active.is_some_and(|it| !it.members.contains_key(&process.id));
+            process.epoch().is_some() || (is_given_up && stored == active.map(|it| it.version))
+        };
+        write(world, |world| {
+            running.iter().all(|it| has_returned(world, *it))
+        });
     }
     wait(world);
     let latest = write(world, |_| true);

@@ -41,6 +41,8 @@ pub enum BugLocation {
     Publication,
     /// In how the log is read for a learner: whatever it has counts as complete.
     Histories,
+    /// In how a name with two addresses is dialled: whichever process answers is the member.
+    Twins,
 }
 
 /// A bug that can be put back.
@@ -310,6 +312,16 @@ pub const BUGS: &[KnownBug] = &[
         what: "a learner that is behind renews its lease for a session that has ended",
         place: BugLocation::SessionEnds,
     },
+    KnownBug {
+        name: "unproven learner",
+        what: "the leader sends its data to any server that connects",
+        place: BugLocation::Zab(Bug::UnprovenLearner),
+    },
+    KnownBug {
+        name: "twins",
+        what: "of two processes at one name, whichever answers is taken for the member",
+        place: BugLocation::Twins,
+    },
 ];
 
 /// Finds a seed that fails with the bug and passes without it: `known` if it still does, otherwise
@@ -331,6 +343,7 @@ fn violation(place: BugLocation, seed: u64) -> Option<Violation> {
         BugLocation::Store(StoreBug::DiscardedFiles)
         | BugLocation::Zab(Bug::IgnoredLineage | Bug::RevivedTimeline) => lost_majority::run,
         BugLocation::Zab(Bug::ForgottenBestHistory) => crate::forced_recovery::run,
+        BugLocation::Zab(Bug::UnprovenLearner) | BugLocation::Twins => crate::twins::run,
         _ => run,
     };
     let mut broken = sound.clone();
@@ -359,6 +372,7 @@ pub(crate) fn options(place: BugLocation, seed: u64) -> Options {
             members::options(seed)
         }
         BugLocation::Zab(Bug::ForgottenBestHistory) => crate::forced_recovery::options(seed),
+        BugLocation::Zab(Bug::UnprovenLearner) | BugLocation::Twins => crate::twins::options(seed),
         BugLocation::Histories => Options {
             voters: 5,
             early_snapshots: true,

@@ -39,6 +39,7 @@ pub mod sessions;
 pub mod slow;
 pub mod storage;
 pub mod traces;
+pub mod twins;
 pub mod users;
 pub mod world;
 mod wrong_tree;

@@ -16,7 +16,7 @@ use clap::{Parser, value_parser};
 use roo_sim::options::Options;
 use roo_sim::run::{Verdict, run};
 use roo_sim::world::Counts;
-use roo_sim::{forced_recovery, lost_majority, members, operator, recipes};
+use roo_sim::{forced_recovery, lost_majority, members, operator, recipes, twins};
 
 /// Runs seeds of the simulator
 #[derive(Parser)]
@@ -76,6 +76,9 @@ struct Arguments {
     /// Lose servers and logs, and check that one `roo recover` keeps the best history
     #[arg(long, group = "mode")]
     forced_recovery: bool,
+    /// Start further processes at the members' names or elsewhere, and restart the members
+    #[arg(long, group = "mode")]
+    twins: bool,
     /// Make each known mistake of users in turn, and report the first seed that reveals it
     #[arg(long, conflicts_with = "seed")]
     naive: bool,
@@ -121,6 +124,7 @@ impl Arguments {
             (self.lost_majority, " --lost-majority"),
             (self.forced_recovery, " --forced-recovery"),
             (self.standalone, " --standalone"),
+            (self.twins, " --twins"),
         ];
         let selected = modes.into_iter().find(|(is_set, _)| *is_set);
         selected.map_or("", |(_, option)| option)
@@ -258,6 +262,9 @@ fn run_seed(
     }
     if arguments.forced_recovery {
         return forced_recovery::run(forced_recovery::options(seed), arguments.verbose);
+    }
+    if arguments.twins {
+        return twins::run(twins::options(seed), arguments.verbose);
     }
     if arguments.lost_majority {
         return lost_majority::run(lost_majority::options(seed), arguments.verbose);

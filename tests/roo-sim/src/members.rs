@@ -10,7 +10,7 @@ use std::sync::Arc;
 use roo_proto::ensemble::{Ensemble, MemberRole};
 use roo_proto::ids::ServerId;
 use roo_store::disk::simulated::SimDisk;
-use roo_zab::{MemberChange, MemberStep};
+use roo_zab::{Event, MemberChange, MemberStep};
 
 use crate::options::Options;
 use crate::run::{Verdict, judge, serves, storm_and_calm};
@@ -85,6 +85,10 @@ fn command(world: &mut World, change: &MemberChange) {
         let Some(leader) = world.leader() else {
             return false;
         };
+        if let Some((id, line)) = change.add.clone() {
+            let line = Box::new(line);
+            world.give(leader, Event::MemberExpected { id, line });
+        }
         let step = world.servers[leader]
             .zab()
             .map(|zab| zab.plan_member_change(change, 1));

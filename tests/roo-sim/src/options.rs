@@ -148,6 +148,10 @@ pub struct Options {
     pub leaders_trust_blanks: bool,
     /// How many voters can't be dialled by learners, even after the storm. Their votes get through.
     pub firewalls: usize,
+    /// Whether the servers have a shared secret. Otherwise a learner must be listed, and vouched for.
+    pub has_secret: bool,
+    /// Whether learners connect from other addresses than their listed ones.
+    pub has_nat: bool,
     /// The number of zxids in an epoch.
     pub last_counter: u32,
     /// How long a leader expects a sync to take when it holds back proposals; 0 if it never does.
@@ -224,6 +228,9 @@ impl Options {
         options.clean_stops = rng.pick(&[0, 0, 700]);
         options.damaged_transfers = rng.pick(&[0, 0, 200]);
         options.draw_features(&mut rng);
+        // Without a secret, an unlisted observer would only wait.
+        options.has_secret = options.are_spares_unlisted || rng.chance(200);
+        options.has_nat = options.firewalls == 0 && rng.chance(300);
         options.be_reasonable();
         options
     }
@@ -599,6 +606,8 @@ impl Options {
             clean_stops: 0,
             damaged_transfers: 0,
             are_spares_unlisted: false,
+            has_secret: false,
+            has_nat: false,
             bug: None,
         }
     }

@@ -8,6 +8,7 @@ mod disks;
 pub(crate) mod ensembles;
 mod event_queue;
 mod flow_control;
+pub mod names;
 mod outboxes;
 pub mod scrubs;
 mod servers;
@@ -221,6 +222,8 @@ pub struct World {
     queue: EventQueue,
     pub network: Network,
     pub servers: Vec<Process>,
+    /// One for each process if names have several addresses; see [`crate::twins`]. Otherwise empty.
+    pub transports: Vec<names::Transport>,
     pub(crate) invariants: Invariants,
     /// The first violation.
     pub violation: Option<Violation>,
@@ -296,6 +299,7 @@ impl World {
             queue: EventQueue::default(),
             network: Network::new(count),
             servers,
+            transports: Vec::new(),
             invariants: Invariants::new(&first),
             violation: None,
             counts: Counts::default(),

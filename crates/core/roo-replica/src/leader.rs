@@ -5,6 +5,7 @@
 //! a server may keep serving its clients without hearing from a leader. To confirm that it still
 //! leads, the leader sends a numbered *round* of pings, and waits for a quorum to answer.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 
 use roo_proto::acl::Id;
@@ -339,6 +340,10 @@ impl Leader {
         state: &State,
         server: &mut Server,
     ) {
+        if let Some((id, line)) = change.add.clone() {
+            let line = Box::new(line);
+            server.zab_event(roo_zab::Event::MemberExpected { id, line });
+        }
         let plan = |zab: &Zab| zab.plan_member_change(change, server.config.min_voters);
         if let Some(MemberStep::Propose(next)) = server.zab.as_deref().map(plan) {
             self.propose_ensemble(next, state, server);

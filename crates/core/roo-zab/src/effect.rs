@@ -6,9 +6,10 @@
 //! zxids name the same records.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
 
-use roo_proto::ensemble::Ensemble;
+use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_proto::lineage::{Ancestry, Lineage};
 use roo_proto::recovery::{Recovering, WitnessedZxids};
@@ -57,6 +58,24 @@ pub enum Role {
     },
 }
 
+/// What an unproven learner says about itself, for the command that would admit it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Applicant {
+    pub is_observer: bool,
+    /// The peer port and the election port in its own `server.N` line, if it has one.
+    pub ports: Option<(u16, Option<u16>)>,
+}
+
+impl Applicant {
+    pub(crate) fn new(id: ServerId, is_observer: bool, configured: Option<&Ensemble>) -> Self {
+        let address = configured.and_then(|it| it.members.get(&id)?.addresses.first());
+        Self {
+            is_observer,
+            ports: address.map(|it| (it.peer_port, it.election_port)),
+        }
+    }
+}
+
 /// Why a link was closed, for logs and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CloseReason {
@@ -91,6 +110,8 @@ pub enum CloseReason {
     Replaced,
     /// The peer's older link still works.
     StillConnected,
+    /// The learner has no credentials, and no listed address vouches for it.
+    Unproven(Applicant),
     /// The learner has sent too many requests at once.
     TooManyRequests,
     /// The learner must reconnect in another role.
@@ -142,6 +163,7 @@ impl fmt::Display for CloseReason {
             Self::LostCommits => "it lacks writes that may have been acknowledged",
             Self::Replaced => "it has reconnected",
             Self::StillConnected => "it is already connected",
+            Self::Unproven(_) => "it isn't listed at its address",
             Self::TooManyRequests => "it sent too many requests at once",
             Self::Reconfigured => "the membership has changed",
             Self::SteppingDown(_) => "the leader is stepping down",
@@ -210,6 +232,9 @@ pub enum LinkEffect {
         link: LinkId,
         to: ServerId,
     },
+    /// Find out whether an address in one of these `server.N` lines vouches for the caller of a link.
+    /// [`crate::Event::LinkVerified`] follows, unless the link closes.
+    Verify { link: LinkId, lines: Vec<Member> },
     /// Close a link. [`crate::Event::LinkClosed`] may or may not follow.
     Close { link: LinkId, why: CloseReason },
     /// Report [`crate::Event::LinkHasSpace`] as soon as the link's queue is short, unless the link closes.

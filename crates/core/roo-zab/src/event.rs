@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use roo_proto::ensemble::Ensemble;
+use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::{ServerId, Zxid};
 
 use crate::batch::Batch;
@@ -52,12 +52,22 @@ pub enum Event {
         from: ServerId,
         notification: Notification,
     },
-    /// A learner has dialled this server.
+    /// A learner has dialled this server, and presented a secret, a certificate or a login.
     LinkAccepted {
         link: LinkId,
         /// The learner.
         peer: ServerId,
     },
+    /// A learner without such credentials has dialled this server.
+    LinkClaimed {
+        link: LinkId,
+        /// The server that it claims to be.
+        peer: ServerId,
+    },
+    /// The answer to [`crate::effect::LinkEffect::Verify`].
+    LinkVerified { link: LinkId, is_vouched: bool },
+    /// `roo member` is waiting for this server, which therefore counts as listed for `initLimit`.
+    MemberExpected { id: ServerId, line: Box<Member> },
     /// [`crate::effect::LinkEffect::Open`] has succeeded.
     LinkOpened {
         /// The id from the effect.

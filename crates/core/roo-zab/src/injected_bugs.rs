@@ -10,6 +10,8 @@
 /// A bug to inject. Those from Apache ZooKeeper's tracker are named after their numbers there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Bug {
+    /// The leader synchronises every caller, whether or not it's listed.
+    UnprovenLearner,
     /// ZOOKEEPER-2355: after DIFF, the learner assumes that it has received everything up to the
     /// zxid in the packet. If the link breaks too early, the missing records never arrive.
     Zk2355,

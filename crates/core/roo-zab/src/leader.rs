@@ -25,6 +25,7 @@ mod discovery;
 mod fetch;
 mod heartbeats;
 mod learner_link;
+pub(crate) mod listing;
 pub(crate) mod member_changes;
 mod progress;
 pub(crate) mod rivals;
@@ -37,8 +38,9 @@ use alloc::vec::Vec;
 
 use announcements::Announcements;
 use learner_link::{LearnerLink, LearnerStep};
+use listing::Proof;
 use rivals::Rivals;
-use roo_proto::ensemble::Ensemble;
+use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::lineage::Branch;
 use transfer::{DiskLag, Transfer};
@@ -133,6 +135,8 @@ pub(crate) struct Leader {
     disk_lag: DiskLag,
     saturation: Saturation,
     rivals: Rivals,
+    /// The servers that `roo member` is waiting for, each with the time until which it counts as listed.
+    expected: BTreeMap<ServerId, (Member, Time)>,
 }
 
 impl Leader {
@@ -160,6 +164,7 @@ impl Leader {
             disk_lag: DiskLag::default(),
             saturation: Saturation::default(),
             rivals: Rivals::new(server),
+            expected: BTreeMap::new(),
         };
         leader.try_choose_epoch(server, effects);
         leader
@@ -185,7 +190,7 @@ impl Leader {
     pub(crate) fn on_accepted(
         &mut self,
         link: LinkId,
-        peer: ServerId,
+        (peer, proof): (ServerId, Proof),
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
@@ -197,14 +202,14 @@ impl Leader {
         if older.is_some_and(|(_, learner)| {
             learner.is_synced() && server.now.millis_since(learner.last_activity_at) <= recent_ms
         }) {
-            // Anyone can connect and claim to be this follower, so a new link replaces a live one
-            // only after that one is closed or silent. The real follower will retry soon.
+            // An impostor may have got this far, so a new link replaces a live one only after that
+            // one is closed or silent. The real follower will retry soon.
             let why = CloseReason::StillConnected;
             effects.push(Effect::Link(LinkEffect::Close { link, why }));
             return NextRole::Stay;
         }
         let replaced = older.map(|(id, _)| *id);
-        let learner = LearnerLink::new(peer, server.now);
+        let learner = LearnerLink::new(peer, proof, server.now);
         self.learners.insert(link, learner);
         match replaced {
             Some(older) => self.drop_learner(older, CloseReason::Replaced, server, effects),

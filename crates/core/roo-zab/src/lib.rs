@@ -12,6 +12,7 @@
 //! - [`zab`][]: the state machine
 //! - `server`, `durable` and `membership`: the state that all roles share
 //! - `election`, `leader` and `learner`: the roles
+//! - [`instances`][]: which process is a member, if several claim its id
 //! - `connectivity`: which candidates can be reached
 //! - `sync_time`: how long disk syncs take, and so how long an election would take
 //! - `history`: how to bring a learner up to date
@@ -42,6 +43,7 @@ mod failure_detector;
 pub mod forced_recovery;
 mod history;
 pub mod injected_bugs;
+pub mod instances;
 mod leader;
 mod learner;
 mod membership;

@@ -168,6 +168,26 @@ impl Membership {
         all.any(|ensemble| ensemble.members.contains_key(&id))
     }
 
+    /// The lines for server `id` in this server's files. An ensemble that is known only from
+    /// notifications lists nobody, because anyone can send those.
+    pub(crate) fn listed_lines(&self, id: ServerId) -> impl Iterator<Item = Member> {
+        let stored = [self.persisted()]
+            .into_iter()
+            .chain(self.persisted_proposed());
+        let stored = stored.filter_map(move |it| it.members.get(&id).cloned());
+        let configured = self.configured.iter();
+        stored.chain(configured.filter_map(move |it| self.corrected_line(id, it)))
+    }
+
+    /// The line for server `id` in a zoo.cfg, after the changes of `roo member`.
+    pub(crate) fn corrected_line(&self, id: ServerId, configured: &Ensemble) -> Option<Member> {
+        self.persisted()
+            .corrected(configured)
+            .members
+            .get(&id)
+            .cloned()
+    }
+
     /// Whether these servers form a quorum of both the active and the proposed ensemble.
     // Compat: C-73 in differences.md: unlike in Apache ZooKeeper, a new epoch needs both quorums,
     // too. Otherwise its leader could truncate records that only the new ensemble's voters have

@@ -1,5 +1,6 @@
 //! Tests with whole servers, on a simulated network and simulated disks.
 
+mod callers;
 mod catching_up;
 mod empty_servers;
 mod failures;

@@ -11,6 +11,7 @@
 //! A *recovering* server may have lost data, and counts towards no quorum until it has a leader's
 //! history.
 
+mod callers;
 mod forcing;
 mod monitoring;
 mod queries;
@@ -23,20 +24,22 @@ use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 use roo_proto::recovery::{Cause, Position, Recovering};
 
+use self::callers::Caller;
 use crate::config::{Config, RecoveredState};
 use crate::connectivity::Connectivity;
 use crate::durable::Log;
-use crate::effect::{CloseReason, Effect, LinkEffect, Role};
+use crate::effect::{CloseReason, Effect, Role};
 use crate::election::{Election, ElectionResult};
 use crate::epoch::EpochKind;
 use crate::event::Event;
 use crate::failure_detector::FailureDetector;
 use crate::injected_bugs::{Bug, InjectedBugs};
 use crate::leader::Leader;
+use crate::leader::listing::Proof;
 use crate::leader::rivals::is_announcement;
 use crate::learner::{Learner, LearnerStage};
 use crate::membership::Membership;
-use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerKind, PeerState, Vote};
+use crate::message::{LinkId, Message, NO_VOTE, Notification, PeerState, Vote};
 use crate::server::{NextRole, Server};
 use crate::sync_time::SyncTime;
 use crate::trace::{PriorState, Step, Trace};
@@ -47,9 +50,7 @@ pub struct Zab {
     pub(crate) server: Server,
     election: Election,
     role_state: RoleState,
-    /// Links from learners that connected during an election or a leadership transfer: this server
-    /// may become their leader. At most one per peer, and empty while this server leads.
-    early_learners: Vec<EarlyLearner>,
+    callers: Vec<Caller>,
     trace: Option<Trace>,
 }
 
@@ -64,14 +65,6 @@ enum RoleState {
     Looking,
     Leading(Leader),
     Learning(Learner),
-}
-
-#[derive(Clone, Debug)]
-struct EarlyLearner {
-    link: LinkId,
-    peer: ServerId,
-    /// The learner's first packet. A learner sends one packet, then waits for the answer.
-    first_packet: Option<Message>,
 }
 
 impl Zab {
@@ -115,7 +108,7 @@ impl Zab {
             },
             election: Election::new(),
             role_state: RoleState::Draining { next_leader: None },
-            early_learners: Vec::new(),
+            callers: Vec::new(),
             trace: None,
         }
     }
@@ -194,7 +187,8 @@ impl Zab {
                 assert_eq!(server.role, Role::Looking, "serving without a leader");
             }
             RoleState::Leading(leader) => {
-                assert!(self.early_learners.is_empty(), "a leader ignores a learner");
+                let has_proven = self.callers.iter().any(Caller::is_proven);
+                assert!(!has_proven, "a leader ignores a learner");
                 leader.check(server);
             }
             RoleState::Learning(learner) => learner.check(server),
@@ -236,7 +230,13 @@ impl Zab {
             Event::Notified { from, notification } => {
                 return self.on_notified(from, notification, effects);
             }
-            Event::LinkAccepted { link, peer } => return self.on_accepted(link, peer, effects),
+            Event::LinkAccepted { link, peer } => {
+                return self.on_accepted(link, peer, Proof::Credentials, effects);
+            }
+            Event::LinkClaimed { link, peer } => return self.on_claimed(link, peer, effects),
+            Event::LinkVerified { link, is_vouched } => {
+                return self.on_verified(link, is_vouched, effects);
+            }
             Event::LinkClosed { link } => return self.on_closed(link, effects),
             Event::Received { link, message } => return self.on_received(link, message, effects),
             Event::LinkOpened { link }
@@ -252,16 +252,13 @@ impl Zab {
                 };
                 leader.on_propose(batch, &mut self.server, effects);
             }
-            Event::ConfirmLeadership | Event::PingNow | Event::TransferLeadership { .. } => {
-                self.on_leader_request(&event, effects);
-            }
+            Event::ConfirmLeadership
+            | Event::PingNow
+            | Event::TransferLeadership { .. }
+            | Event::MemberExpected { .. } => self.on_leader_request(&event, effects),
             Event::ForceRecovery(order) => self.on_force_recovery(&order, effects),
             Event::DeadlineReached => return self.on_deadline(effects),
-            Event::ProcessPaused => match &mut self.role_state {
-                RoleState::Leading(leader) => leader.extend_deadlines(&self.server),
-                RoleState::Learning(learner) => learner.extend_deadlines(&self.server),
-                RoleState::Draining { .. } | RoleState::Looking => {}
-            },
+            Event::ProcessPaused => self.extend_deadlines(),
             Event::LogDurable { upto } => return self.on_log_durable(upto, effects),
             Event::EpochDurable { which, epoch } => {
                 return self.on_epoch_durable(which, epoch, effects);
@@ -277,13 +274,7 @@ impl Zab {
                 zxid,
                 proposed,
             } => return self.on_installed(link, zxid, proposed, effects),
-            Event::SnapshotFailed { link } => {
-                self.server.log.on_install_failed();
-                self.server.forget_unlogged_ensemble(effects);
-                if let RoleState::Learning(learner) = &mut self.role_state {
-                    return learner.on_install_failed(link, effects);
-                }
-            }
+            Event::SnapshotFailed { link } => return self.on_install_failed(link, effects),
             Event::SnapshotSent { link, zxid } => {
                 if let RoleState::Leading(leader) = &mut self.role_state {
                     leader.on_snapshot_sent(link, zxid, &mut self.server, effects);
@@ -298,6 +289,25 @@ impl Zab {
         NextRole::Stay
     }
 
+    fn extend_deadlines(&mut self) {
+        match &mut self.role_state {
+            RoleState::Leading(leader) => leader.extend_deadlines(&self.server),
+            RoleState::Learning(learner) => learner.extend_deadlines(&self.server),
+            RoleState::Draining { .. } | RoleState::Looking => {}
+        }
+    }
+
+    fn on_install_failed(&mut self, link: LinkId, effects: &mut Vec<Effect>) -> NextRole {
+        self.server.log.on_install_failed();
+        self.server.forget_unlogged_ensemble(effects);
+        match &mut self.role_state {
+            RoleState::Learning(learner) => learner.on_install_failed(link, effects),
+            RoleState::Draining { .. } | RoleState::Looking | RoleState::Leading(_) => {
+                NextRole::Stay
+            }
+        }
+    }
+
     fn on_refused(&mut self, peer: ServerId) {
         self.server.has_refusal |= self.server.membership.is_voter(peer);
     }
@@ -309,6 +319,8 @@ impl Zab {
         };
         if let Event::TransferLeadership { to, reason } = event {
             leader.on_transfer(*to, *reason, server, effects);
+        } else if let Event::MemberExpected { id, line } = event {
+            leader.expect_member(*id, (**line).clone(), server);
         } else if matches!(event, Event::PingNow) {
             leader.ping_now(server, effects);
         } else {
@@ -542,57 +554,16 @@ impl Zab {
         }
     }
 
-    fn on_accepted(&mut self, link: LinkId, peer: ServerId, effects: &mut Vec<Effect>) -> NextRole {
-        match &mut self.role_state {
-            RoleState::Leading(leader) => leader.on_accepted(link, peer, &mut self.server, effects),
-            // A synchronised learner of a RooKeeper leader keeps the link until its next heartbeat
-            // (in the last arm): the message that makes it the next leader may still be in flight.
-            RoleState::Learning(learner)
-                if learner.leader_kind == PeerKind::Apache
-                    || learner.stage != LearnerStage::Following =>
-            {
-                self.reject_learner(link, peer, effects);
-                NextRole::Stay
-            }
-            RoleState::Draining { .. } | RoleState::Looking | RoleState::Learning(_) => {
-                let is_older = |older: &mut EarlyLearner| older.peer == peer;
-                for older in self.early_learners.extract_if(.., is_older) {
-                    close(older.link, CloseReason::Replaced, effects);
-                }
-                self.early_learners.push(EarlyLearner {
-                    link,
-                    peer,
-                    first_packet: None,
-                });
-                NextRole::Stay
-            }
-        }
-    }
-
-    /// Makes the early learners connect again, because a leader's snapshot or epoch may have changed this
+    /// Makes the callers connect again, because a leader's snapshot or epoch may have changed this
     /// server's cluster id. If it were elected, they would adopt the old id from their handshakes.
     fn discard_handshakes(&mut self, effects: &mut Vec<Effect>) {
-        for learner in core::mem::take(&mut self.early_learners) {
-            close(learner.link, CloseReason::NotLeading, effects);
+        if self.leader().is_none() {
+            self.close_callers(CloseReason::NotLeading, effects);
         }
-    }
-
-    fn reject_early_learners(&mut self, effects: &mut Vec<Effect>) {
-        for EarlyLearner { link, peer, .. } in core::mem::take(&mut self.early_learners) {
-            self.reject_learner(link, peer, effects);
-        }
-    }
-
-    /// Refuses a learner because this server doesn't lead, and tells it which leader this server
-    /// follows so that it doesn't retry here.
-    fn reject_learner(&self, link: LinkId, peer: ServerId, effects: &mut Vec<Effect>) {
-        close(link, CloseReason::NotLeading, effects);
-        self.election
-            .send(peer, self.state(), &self.server, effects);
     }
 
     fn on_closed(&mut self, link: LinkId, effects: &mut Vec<Effect>) -> NextRole {
-        self.early_learners.retain(|learner| learner.link != link);
+        self.forget_caller(link);
         match &mut self.role_state {
             RoleState::Leading(leader) => leader.on_closed(link, &mut self.server, effects),
             RoleState::Learning(learner) => learner.on_closed(link, &mut self.server),
@@ -606,6 +577,9 @@ impl Zab {
         message: Message,
         effects: &mut Vec<Effect>,
     ) -> NextRole {
+        let Some(message) = self.keep_packet(link, message, effects) else {
+            return NextRole::Stay;
+        };
         match &mut self.role_state {
             RoleState::Leading(leader) => {
                 leader.on_received(link, message, &mut self.server, effects)
@@ -614,15 +588,6 @@ impl Zab {
                 learner.on_received(link, message, &mut self.server, effects)
             }
             RoleState::Draining { .. } | RoleState::Looking | RoleState::Learning(_) => {
-                let mut learners = self.early_learners.iter_mut();
-                if let Some(learner) = learners.find(|learner| learner.link == link) {
-                    if learner.first_packet.is_none() {
-                        learner.first_packet = Some(message);
-                    } else {
-                        close(link, CloseReason::UnexpectedPacket, effects);
-                        self.early_learners.retain(|learner| learner.link != link);
-                    }
-                }
                 NextRole::Stay
             }
         }
@@ -656,13 +621,14 @@ impl Zab {
                 if next == NextRole::Stay {
                     leader.announce(&self.server, effects);
                 }
-                next.then(|| self.detect_failure(None, effects))
+                next.then(|| self.review_callers(effects))
+                    .then(|| self.detect_failure(None, effects))
             }
             RoleState::Learning(learner) => {
                 let next = learner.on_deadline(&mut self.server, effects);
                 let next = next.then(|| self.detect_failure(None, effects));
                 if next == NextRole::Stay {
-                    self.reject_early_learners(effects);
+                    self.reject_callers(effects);
                 }
                 next
             }
@@ -687,6 +653,7 @@ impl Zab {
                     leader.withdraw(&mut self.server);
                     self.election.broadcast_vote(&self.server, effects);
                 }
+                self.close_callers(CloseReason::RoleChanged, effects);
             }
             RoleState::Learning(learner) => learner.end(&mut self.server, effects),
             RoleState::Draining { .. } | RoleState::Looking => {}
@@ -737,7 +704,7 @@ impl Zab {
         if elected.vote.leader != self.server.me() {
             let learner = Learner::new(elected.vote.leader, &mut self.server, effects);
             self.role_state = RoleState::Learning(learner);
-            return self.reject_early_learners(effects);
+            return self.reject_callers(effects);
         }
         if matches!(self.role_state, RoleState::Looking) {
             // A voter that can only reach this server doesn't see the quorum of votes, and would
@@ -749,24 +716,7 @@ impl Zab {
                 }
             }
         }
-        let mut leader = Leader::new(&mut self.server, effects);
-        let early_learners = core::mem::take(&mut self.early_learners);
-        for EarlyLearner {
-            link,
-            peer,
-            first_packet,
-        } in early_learners
-        {
-            // `on_accepted` can't end the role here: the new leader still waits for its quorum.
-            let _ = leader.on_accepted(link, peer, &mut self.server, effects);
-            if let Some(first_packet) = first_packet {
-                let _ = leader.on_received(link, first_packet, &mut self.server, effects);
-            }
-        }
-        self.role_state = RoleState::Leading(leader);
+        self.role_state = RoleState::Leading(Leader::new(&mut self.server, effects));
+        self.admit_proven_callers(effects);
     }
-}
-
-fn close(link: LinkId, why: CloseReason, effects: &mut Vec<Effect>) {
-    effects.push(Effect::Link(LinkEffect::Close { link, why }));
 }

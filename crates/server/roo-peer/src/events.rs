@@ -59,7 +59,16 @@ pub trait PeerEvents: Send + Sync {
     fn on_client_ports(&self, _peer: ServerId, _ports: ClientPortNumbers) {}
 
     /// Receives a query of another server. Dropping `response` refuses it. Must not block.
-    fn on_query(&self, _from: ServerId, _query: Bytes, _response: oneshot::Sender<Bytes>) {}
+    fn on_query(&self, _from: Asker, _query: Bytes, _response: oneshot::Sender<Bytes>) {}
+}
+
+/// The sender of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Asker {
+    /// The server that it claims to be.
+    pub id: ServerId,
+    /// Whether it has credentials, or a listed address vouches for it.
+    pub is_proven: bool,
 }
 
 /// An event reported to [`PeerEvents`].
@@ -89,7 +98,11 @@ pub enum PeerEvent {
         link: LinkId,
         /// The learner.
         peer: ServerId,
+        /// Whether it has presented the shared secret, a certificate or a login.
+        has_credentials: bool,
     },
+    /// The answer to [`crate::PeerLinks::verify`].
+    LinkVerified { link: LinkId, is_vouched: bool },
     /// [`crate::PeerLinks::open`] succeeded.
     LinkOpened { link: LinkId },
     /// A link has ended or couldn't be opened. This is the link's last event.
@@ -148,6 +161,8 @@ pub enum RefusalReason {
     OtherEnsemble,
     /// The caller isn't in the active ensemble, and non-members aren't accepted.
     NotAMember,
+    /// A leader keeps a learner waiting that has no credentials, and isn't listed at its address.
+    Unproven,
     /// The other server's protocol is too old.
     TooOld,
     /// The other server's protocol is too new.

@@ -5,7 +5,7 @@
 //! another, but a proxy may combine them. docs/internals/peer-wire.md describes the frames.
 //!
 //! In reading order: `connection` serves incoming connections; `accept` and `dial` open streams, with
-//! the checks in `handshake`; `elections`, `link` and `queries` use them; `encode` and `decode` convert
+//! the checks in `handshake`; `probe`, `elections`, `link` and `queries` use them; `encode` and `decode` convert
 //! to and from protobuf.
 
 mod accept;
@@ -21,6 +21,7 @@ mod generated;
 pub(crate) mod handshake;
 pub(crate) mod link;
 mod preface;
+pub(crate) mod probe;
 pub(crate) mod queries;
 mod read_limit;
 #[cfg(test)]

@@ -33,7 +33,7 @@ mod transport;
 
 pub use error::StartError;
 pub use events::{
-    ClientPortNumbers, ClusterId, LinkGone, PeerEvent, PeerEvents, Permit, RefusalReason,
+    Asker, ClientPortNumbers, ClusterId, LinkGone, PeerEvent, PeerEvents, Permit, RefusalReason,
 };
 pub use limits::BACK_OFF_MAX;
 pub use links::PeerLinks;

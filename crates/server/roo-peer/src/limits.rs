@@ -52,8 +52,9 @@ pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const DUPLICATE_ID_COUNT: u32 = 4;
 /// The time window for [`DUPLICATE_ID_COUNT`].
 pub(crate) const DUPLICATE_ID_WINDOW: Duration = Duration::from_secs(15);
-/// How many refused processes to remember for each member's id.
-pub(crate) const MAX_DUPLICATES: usize = 16;
+/// How long a starting server waits for the processes at its own name. If it misses one, the other
+/// members tell it.
+pub(crate) const OWN_NAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait before redialling a leader that had a stale epoch or refused this server.
 pub(crate) const LEADER_REDIAL_DELAY: Duration = Duration::from_secs(1);
 /// The head start of a connection attempt over the one to the member's next address or port, as in

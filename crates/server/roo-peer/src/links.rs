@@ -2,16 +2,16 @@
 //! knows both RooKeeper's gRPC protocol and Apache ZooKeeper's protocol.
 //!
 //! [`ports`] keeps the listeners bound; [`accept`] and [`dial`] choose the protocol of a
-//! connection.
+//! connection; [`own_id`] keeps this server out while another process has its id.
 //!
 //! A *link* is the connection between a learner and its leader. *Notifications* are election votes,
 //! which travel separately. A *cluster id* tells one ensemble's data from another's.
 
 mod accept;
 mod dial;
+mod own_id;
 mod ports;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use roo_proto::ensemble::Ensemble;
+use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
 use roo_replica::peer_message::PeerMessage;
 use roo_zab::Notification;
@@ -31,12 +31,15 @@ use tokio::sync::oneshot;
 
 use crate::apache::observer_masters;
 use crate::error::StartError;
-use crate::events::{ClusterId, LinkGone, PeerEvents};
+use crate::events::{ClusterId, LinkGone, PeerEvents, RefusalReason};
+use crate::grpc::handshake::{UNPROVEN, unproven_caller_text};
+use crate::grpc::probe::is_vouched;
 use crate::grpc::queries::{self, Queries};
 use crate::limits::FLUSH_TIMEOUT;
 use crate::parameters::Parameters;
+use crate::refusal::{Refusal, RefusedPeer};
 use crate::tls::PeerTls;
-use crate::transport::instances::InstanceId;
+use crate::transport::instances::Instance;
 use crate::transport::listen::Listeners;
 use crate::transport::{Shared, elections};
 
@@ -71,8 +74,7 @@ impl PeerLinks {
         tls: Option<PeerTls>,
         events: Arc<dyn PeerEvents>,
     ) -> Result<Self, StartError> {
-        let random = getrandom::u64().map_err(std::io::Error::other);
-        let instance = InstanceId(random.map_err(StartError::Random)?);
+        let instance = Instance::random().map_err(StartError::Random)?;
         let number = AtomicUsize::new(0);
         // Use a single worker thread: with two, each packet would wake both.
         let runtime = Builder::new_multi_thread()
@@ -162,6 +164,21 @@ impl PeerLinks {
     /// accepts connections only from them and, if allowed, from joiners. Existing streams and links
     /// stay open, unless they lack a proof of the shared secret that is now required.
     pub fn set_ensemble(&self, ensemble: &Ensemble) {
+        self.set_unconfirmed_ensemble(ensemble, ensemble);
+    }
+
+    /// Like [`PeerLinks::set_ensemble`], for an ensemble that this server has learned from other
+    /// servers' votes. Only the addresses in the `confirmed` one vouch for a caller, and only its members
+    /// may still lack the shared secret.
+    pub fn set_unconfirmed_ensemble(&self, ensemble: &Ensemble, confirmed: &Ensemble) {
+        if let Some(policy) = &self.shared.secret_policy {
+            let ids = ensemble.members.keys().copied();
+            policy.set_unconfirmed_members(
+                ids.filter(|id| !confirmed.members.contains_key(id))
+                    .collect(),
+            );
+        }
+        self.shared.confirmed.lock().clone_from(confirmed);
         self.shared.local.lock().set_ensemble(ensemble);
         if let Some(policy) = &self.shared.secret_policy {
             policy.changed.notify_waiters();
@@ -176,13 +193,10 @@ impl PeerLinks {
         });
     }
 
-    /// Sets the members that this server has only learned about from other servers' votes. If it
-    /// has a shared secret, they must prove that they know it. Call this before
-    /// [`PeerLinks::set_ensemble`].
-    pub fn set_unconfirmed_members(&self, unconfirmed: BTreeSet<ServerId>) {
-        if let Some(policy) = &self.shared.secret_policy {
-            policy.set_unconfirmed_members(unconfirmed);
-        }
+    /// Sets what this server says about itself, so that others can tell it from a process with the same id.
+    pub fn set_state(&self, is_serving: bool, is_intact: bool) {
+        let instances = &self.shared.instances;
+        instances.change_own(|own, _| own.set_state(is_serving, is_intact));
     }
 
     /// Replaces [`Parameters::cluster_id`]. Existing streams and links aren't checked again.
@@ -236,6 +250,23 @@ impl PeerLinks {
         });
     }
 
+    /// Finds out whether an address in one of the `lines` vouches for the caller of an accepted link.
+    /// [`crate::PeerEvent::LinkVerified`] follows, unless the link ends first.
+    pub fn verify(&self, link: LinkId, lines: Vec<Member>) {
+        let (shared, link) = (Arc::clone(&self.shared), self.shared.registry.link(link));
+        let Some((claimant, link)) = link.and_then(|it| Some((it.claimant?, it))) else {
+            return;
+        };
+        self.with_runtime(|| {
+            self.shared.tasks.spawn(async move {
+                let verdict = is_vouched(&shared, (link.peer, claimant), lines);
+                if let Ok(is_vouched) = link.unless_ended(verdict).await {
+                    shared.registry.report_verified(&link, is_vouched);
+                }
+            });
+        });
+    }
+
     /// Queues a message; does nothing if the link is gone. Closes the link if the queue would
     /// exceed `Parameters::send_queue_bytes`, or the message is larger than
     /// `Parameters::max_message_bytes`.
@@ -283,14 +314,25 @@ impl PeerLinks {
     /// [`crate::PeerEvent::LinkClosed`] follows, but events already being delivered may still
     /// arrive.
     pub fn close(&self, link: LinkId, why: CloseReason) {
+        let (shared, mut reason) = (&self.shared, format!("{why:?}"));
+        let Some(link) = shared.registry.link(link) else {
+            return;
+        };
         // Without a delay, Zab would immediately follow the same leader again, with the same stale
         // epoch.
-        if why == CloseReason::StaleEpoch
-            && let Some(peer) = self.shared.registry.peer(link)
-        {
-            self.shared.delay_redial(peer);
+        if why == CloseReason::StaleEpoch {
+            shared.delay_redial(link.peer);
         }
-        self.shared.registry.close(link, &format!("{why:?}"));
+        if let (CloseReason::Unproven(applicant), Some(claimant)) = (why, link.claimant) {
+            let (peer, is_member) = (link.peer, shared.is_member(link.peer));
+            let text = unproven_caller_text((peer, claimant.from), applicant, is_member);
+            let waits = Refusal::new(RefusalReason::Unproven, text);
+            shared
+                .refusal_log
+                .report(&RefusedPeer::Waiting(peer), waits);
+            reason = UNPROVEN.into();
+        }
+        shared.registry.close(link.id, &reason);
     }
 
     /// Closes everything and waits for the threads to end, for about two seconds at most. Must not

@@ -23,6 +23,10 @@ pub struct Parameters {
     /// Two servers refuse each other if their cluster ids differ and both are final. A peer that gets
     /// a handshake without one can't make its own final while that connection lasts.
     pub cluster_id: Option<ClusterId>,
+    /// Whether this server trusts its files, until [`crate::PeerLinks::set_state`] changes it.
+    pub is_intact: bool,
+    /// How long another process with this server's id must have been silent before this one replaces it.
+    pub replacement_delay: Duration,
     /// This server's client ports, which it reports to the others.
     pub client_ports: ClientPortNumbers,
     /// Where to listen. Key `quorumListenOnAllIPs`.
@@ -85,6 +89,8 @@ impl Parameters {
             id,
             identity: None,
             cluster_id: None,
+            is_intact: false,
+            replacement_delay: Duration::from_secs(20),
             client_ports: ClientPortNumbers::default(),
             listen: Listen::OwnAddresses,
             bind_attempts: BindAttempts::Auto,

@@ -46,6 +46,8 @@ pub(crate) enum RefusedPeer {
     Caller(ServerId),
     /// Two servers that both claim this id.
     DuplicateId(ServerId),
+    /// The other end of a link on which the learner has to wait.
+    Waiting(ServerId),
     /// The host of a connection whose peer didn't identify itself.
     Host(IpAddr),
 }
@@ -77,9 +79,10 @@ impl RefusalLog {
             }
         }
         let peer = match refused_peer {
-            RefusedPeer::Server(id) | RefusedPeer::Caller(id) | RefusedPeer::DuplicateId(id) => {
-                Some(*id)
-            }
+            RefusedPeer::Server(id)
+            | RefusedPeer::Caller(id)
+            | RefusedPeer::DuplicateId(id)
+            | RefusedPeer::Waiting(id) => Some(*id),
             RefusedPeer::Host(_) => None,
         };
         self.events

@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use parking_lot::Mutex;
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
+use roo_zab::instances::OwnClaim;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -35,7 +36,7 @@ use tokio_util::task::TaskTracker;
 
 use self::admission::MemberAddresses;
 use self::elections::Elections;
-use self::instances::{InstanceId, Instances};
+use self::instances::{Instance, Instances};
 use self::kinds::PeerKinds;
 use self::listen::Listeners;
 use self::registry::Registry;
@@ -53,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) parameters: Parameters,
     tls: Option<Tls>,
     pub(crate) local: Mutex<LocalServer>,
+    /// The ensemble without what is known only from election messages, which anyone can send.
+    pub(crate) confirmed: Mutex<Ensemble>,
     /// `None` without a shared secret.
     pub(crate) secret_policy: Option<SecretPolicy>,
     pub(crate) registry: Registry,
@@ -92,7 +95,7 @@ impl Shared {
     /// Creates the state. `tls` includes the runtime for the handshakes of incoming connections.
     pub(crate) fn new(
         parameters: Parameters,
-        instance: InstanceId,
+        instance: Instance,
         ensemble: &Ensemble,
         tls: Option<(PeerTls, Handle)>,
         events: Arc<dyn PeerEvents>,
@@ -107,6 +110,7 @@ impl Shared {
                 ensemble: ensemble.clone(),
                 own_member: ensemble.members.get(&parameters.id).cloned(),
             }),
+            confirmed: Mutex::new(ensemble.clone()),
             tls: tls.map(|(rules, handshakes)| Tls { rules, handshakes }),
             secret_policy: parameters.shared_secret.as_ref().map(SecretPolicy::new),
             registry: Registry::new(Arc::clone(&events), &parameters),
@@ -114,7 +118,7 @@ impl Shared {
             events,
             elections: Elections::default(),
             kinds: PeerKinds::default(),
-            instances: Instances::default(),
+            instances: Instances::new(OwnClaim::new(parameters.id, parameters.is_intact)),
             member_addresses: MemberAddresses::default(),
             observer_master_searches: AtomicUsize::new(0),
             redial_not_before: Mutex::default(),
@@ -175,7 +179,7 @@ impl Shared {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalServer {
     pub(crate) id: ServerId,
-    pub(crate) instance: InstanceId,
+    pub(crate) instance: Instance,
     /// A hash of the name of this server's ensemble, if a name is configured.
     pub(crate) identity: Option<u64>,
     pub(crate) cluster_id: Option<ClusterId>,

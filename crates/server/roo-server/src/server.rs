@@ -692,6 +692,7 @@ impl Starter {
             backlog: Backlog::new(self.config.memory.storage_queue),
             started: Instant::now(),
             session_gate: key_exchange::SessionGate::default(),
+            announced: None,
         };
         spawn("replica", move || {
             let _guard = ExitOnPanic("replica");

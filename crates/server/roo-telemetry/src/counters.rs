@@ -215,6 +215,8 @@ counters! {
     own scrubbed_bytes,
     /// Connections that were closed because their server had no contact with a quorum.
     own lease_lapsed,
+    /// Leader: attempts to follow by servers that aren't listed at their address, and got no data.
+    own unproven_peers,
     /// Old logs removed before they were saved in the continuous backup.
     limit unsaved_logs,
     /// Lines of the audit log lost because it couldn't be written fast enough.

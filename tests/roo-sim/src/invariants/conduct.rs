@@ -25,6 +25,7 @@ pub fn check(why: CloseReason) -> Result<(), String> {
         | CloseReason::EpochAhead
         | CloseReason::Replaced
         | CloseReason::StillConnected
+        | CloseReason::Unproven(_)
         | CloseReason::LogUnavailable
         | CloseReason::NeedsSnapshot
         | CloseReason::SteppingDown(_)

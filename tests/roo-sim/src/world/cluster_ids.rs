@@ -31,7 +31,7 @@ impl World {
     }
 
     /// The cluster id that a running member sends in its handshakes.
-    pub(super) fn cluster_id_of(&self, server: usize) -> Option<ClusterId> {
+    pub(crate) fn cluster_id_of(&self, server: usize) -> Option<ClusterId> {
         self.tracker(server).map(|(tracker, _)| tracker.own())
     }
 

@@ -10,8 +10,9 @@ use roo_replica::LocalSessions;
 use roo_replica::event::{ConnId, Event as ReplicaEvent};
 use roo_replica::peer_message::PeerMessage;
 use roo_state::state::State;
-use roo_zab::effect::{FileEffect, LinkEffect, Role};
+use roo_zab::effect::{CloseReason, FileEffect, LinkEffect, Role};
 use roo_zab::injected_bugs::Bug;
+use roo_zab::message::LinkId;
 use roo_zab::{Effect, Event, Message, Proposal};
 
 use crate::fact::{Entry, Fact};
@@ -239,30 +240,23 @@ impl World {
         }
         match effect {
             Effect::Link(LinkEffect::Notify { to, notification }) => {
-                if let Some(to) = self.position(to) {
+                if let Some(to) = self.recipient(server, to) {
                     self.network.channel(server, to).pending = Some(notification);
                     self.flush_election(server, to);
                 }
             }
             Effect::Link(LinkEffect::Redial { peer }) => {
                 self.counts.reach("suspected server");
-                if let Some(peer) = self.position(peer) {
+                if !self.transports.is_empty() {
+                    self.drop_holder(server, peer);
+                } else if let Some(peer) = self.position(peer) {
                     self.redial(server, peer);
                 }
             }
             Effect::Link(LinkEffect::AwaitSpace { link }) => self.await_space(server, link),
             Effect::Link(LinkEffect::Open { link, to }) => self.dial(server, link, to),
-            Effect::Link(LinkEffect::Close { link, why }) => {
-                if why == roo_zab::effect::CloseReason::LostCommits {
-                    self.on_lost_writes(server);
-                } else if let Err(what) = conduct::check(why)
-                    && !self.has_two_histories
-                {
-                    let id = self.servers[server].id.0;
-                    self.break_rule("conduct", format!("at server {id} {what}"));
-                }
-                self.hang_up(server, link);
-            }
+            Effect::Link(LinkEffect::Verify { link, lines }) => self.verify(server, link, &lines),
+            Effect::Link(LinkEffect::Close { link, why }) => self.close(server, link, why),
             Effect::Send { link, message } => {
                 self.queue_message(server, link, PeerMessage::Zab(message))
             }
@@ -298,6 +292,20 @@ impl World {
             // The simulated network finds servers by their ids.
             Effect::Link(LinkEffect::Connect { .. }) | Effect::LeadershipConfirmed { .. } => {}
         }
+    }
+
+    fn close(&mut self, server: usize, link: LinkId, why: CloseReason) {
+        if why == CloseReason::LostCommits {
+            self.on_lost_writes(server);
+        } else if let CloseReason::Unproven(_) = why {
+            self.counts.reach("unproven caller");
+        } else if let Err(what) = conduct::check(why)
+            && !self.has_two_histories
+        {
+            let id = self.servers[server].id.0;
+            self.break_rule("conduct", format!("at server {id} {what}"));
+        }
+        self.hang_up(server, link);
     }
 
     /// Ends the run if a server reports lost writes, although it has no history of its own.

@@ -35,6 +35,9 @@ impl World {
     }
 
     pub(super) fn on_way(&mut self, at: usize, to: usize, open: bool) {
+        if !self.transports.is_empty() {
+            return;
+        }
         let (peer, connect_ms) = (self.servers[to].id, self.options.delay_max_us / 500);
         if open {
             self.handshake(at, to, None, self.cluster_id_of(to));
@@ -75,7 +78,7 @@ impl World {
     pub(super) fn on_election(&mut self, from: usize, to: usize) {
         let blocked = self.network.is_blocked(from, to);
         let from_id = self.servers[from].id;
-        let is_up = self.servers[to].is_up();
+        let is_up = self.servers[to].is_up() && self.is_heard(from, to);
         let channel = self.network.channel(from, to);
         let Some((_, notification)) = channel.queue.pop_front() else {
             return;
@@ -101,7 +104,7 @@ impl World {
     }
 
     pub(super) fn dial(&mut self, server: usize, link: LinkId, to: ServerId) {
-        let Some(target) = self.position(to) else {
+        let Some(target) = self.link_target(server, to) else {
             self.own(server, Event::LinkClosed { link });
             return;
         };
@@ -158,7 +161,11 @@ impl World {
         self.network.accept(number, end);
         self.push(number, 0, Packet::Opened(self.cluster_id_of(target)));
         let peer = self.servers[dialler.server].id;
-        self.give(target, Event::LinkAccepted { link: id, peer });
+        let event = match self.options.has_secret {
+            true => Event::LinkAccepted { link: id, peer },
+            false => Event::LinkClaimed { link: id, peer },
+        };
+        self.give(target, event);
     }
 
     /// Draws whether a new link carries Apache's packets.

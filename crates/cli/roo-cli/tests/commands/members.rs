@@ -121,7 +121,7 @@ fn a_list_from_before_a_reconfig_does_not_make_a_server_wait() {
 }
 
 #[test]
-fn a_joining_server_is_shown_and_the_leader_can_be_removed() {
+fn a_waiting_server_is_shown_and_the_leader_can_be_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = prepare(dir.path(), &[]);
     start(&mut cluster, &[0, 1]);
@@ -130,11 +130,9 @@ fn a_joining_server_is_shown_and_the_leader_can_be_removed() {
     await_value(
         "the status",
         || run(&cluster[0], "status"),
-        |it| {
-            it.out
-                .contains("server 3 has caught up, but isn't a member")
-        },
+        |it| it.out.contains("server 3 at 127.0.0.1 waits"),
     );
+    assert_eq!(cluster[2].mode(), None);
     run(
         &cluster[0],
         &format!("--json member add {}", line(&cluster[2])),
@@ -152,6 +150,10 @@ fn a_joining_server_is_shown_and_the_leader_can_be_removed() {
     );
     let leader = all.remove(cluster.await_leader().unwrap());
     run(&cluster[0], &format!("member remove {}", leader + 1)).assert_code(0);
+    await_true("the removed server waits", || {
+        cluster[leader].output().contains("this server waits")
+    });
+    cluster[leader].stop().unwrap();
     await_members(&cluster, &all);
 
     // Once all members run with the current list, an earlier one is a request again.

@@ -363,7 +363,9 @@ fn closing_section(platform: Platform, service: &str) -> String {
          secretSessionPasswords=false.\n\
          After that, set peer.apache=false in zoo.cfg on every server and restart them one by one, \
          and protect the port between them with a shared secret: see `roo ensemble secret \
-         --help`.\n"
+         --help`.\n\
+         An observer from `roo observe` gets no more data without that secret: stop it, or add it with \
+         the `roo member add` that `roo status` prints.\n"
     )
 }
 

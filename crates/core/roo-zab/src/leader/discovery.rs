@@ -216,15 +216,17 @@ impl Leader {
         if let Some(learner) = self.learners.get_mut(&link) {
             learner.step = LearnerStep::AwaitAckEpoch;
             learner.announced_version = Some(server.membership.active.version);
-            effects.push(Effect::Send {
-                link,
-                message: Message::LeaderInfo {
-                    epoch: self.epoch,
-                    active: server.membership.confirmed(),
-                    proposed: server.membership.pending_reconfiguration().cloned(),
-                    kind: PeerKind::RooKeeper,
-                },
-            });
+            let message = self.leader_info(server);
+            effects.push(Effect::Send { link, message });
+        }
+    }
+
+    pub(super) fn leader_info(&self, server: &Server) -> Message {
+        Message::LeaderInfo {
+            epoch: self.epoch,
+            active: server.membership.confirmed(),
+            proposed: server.membership.pending_reconfiguration().cloned(),
+            kind: PeerKind::RooKeeper,
         }
     }
 

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, Time, Zxid};
 
+use super::listing::Proof;
 use super::progress::Progress;
 use super::{Leader, LeaderStage};
 use crate::failure_detector::{RoundTrip, Silence};
@@ -53,6 +54,7 @@ pub(super) enum LearnerStep {
 #[derive(Clone, Debug)]
 pub(super) struct LearnerLink {
     pub(super) peer: ServerId,
+    pub(super) proof: Proof,
     pub(super) observer: bool,
     pub(super) recovery_status: RecoveryStatus,
     /// Whether this learner and all other voters had connected before the leader chose its epoch.
@@ -100,9 +102,10 @@ pub(super) struct LearnerLink {
 }
 
 impl LearnerLink {
-    pub(super) fn new(peer: ServerId, now: Time) -> Self {
+    pub(super) fn new(peer: ServerId, proof: Proof, now: Time) -> Self {
         Self {
             peer,
+            proof,
             observer: false,
             recovery_status: RecoveryStatus::Intact,
             connected_before_epoch: false,

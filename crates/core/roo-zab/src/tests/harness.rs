@@ -168,7 +168,7 @@ pub(crate) fn config(me: ServerId) -> Config {
     }
 }
 
-pub(super) fn ensemble(version: i64, voters: &[i64], observers: &[i64]) -> Arc<Ensemble> {
+pub(crate) fn ensemble(version: i64, voters: &[i64], observers: &[i64]) -> Arc<Ensemble> {
     let member = |role, id: &i64| {
         let host = format!("host{id}");
         let member = Member {

@@ -135,7 +135,9 @@ pub(crate) async fn accept<S>(
         return;
     };
     drop(inbound);
-    let link = shared.registry.register_accepted(peer, &shared.parameters);
+    let link = shared
+        .registry
+        .register_accepted(peer, caller.claimant(None), &shared.parameters);
     let translator = LeaderTranslator::new(shared.parameters.max_message_bytes);
     serve(&shared, &link, peer, stream, received, translator).await;
 }

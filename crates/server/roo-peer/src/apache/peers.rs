@@ -46,6 +46,9 @@ pub(crate) async fn is_apache(shared: &Shared, member: ServerId) -> bool {
 
 /// Whether a caller may speak Apache's protocol as server `id`. A refusal goes to the refusal log.
 pub(super) async fn admit(shared: &Shared, id: ServerId, caller: &Caller) -> bool {
+    if !shared.instances.has_joined().await {
+        return false;
+    }
     let refused_peer = RefusedPeer::Caller(id);
     if let Err(refused) = check(shared, id, caller).await {
         shared.refusal_log.report(&refused_peer, refused);
@@ -73,9 +76,7 @@ async fn check(shared: &Shared, id: ServerId, caller: &Caller) -> Result<(), Ref
     let ensemble = shared.ensemble();
     let explain = |reason| refused(reason, &advice(reason, id));
     admission::check(shared, &ensemble, (id, caller), explain)?;
-    let has_certificate = caller.tls.as_ref().is_some_and(|tls| tls.names.is_some());
-    let is_authenticated = has_certificate || caller.is_logged_in;
-    if is_authenticated || comes_from_member(shared, &ensemble, caller.from).await {
+    if caller.has_credentials() || comes_from_member(shared, &ensemble, caller.from).await {
         return Ok(());
     }
     let why = "it connects from an address that no server.N line names; correct the lines, or use \

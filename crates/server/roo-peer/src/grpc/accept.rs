@@ -12,25 +12,26 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
 use roo_sasl::Step;
+use roo_zab::instances::Claim;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::dial::probe;
 use super::gate::{Gate, GateStep};
 use super::generated as pb;
 use super::generated::frame::Kind;
 use super::generated::peer_server::Peer;
-use super::handshake::{self, Hello};
+use super::handshake::{self, Hello, Presence};
 use super::link::OutgoingFrames;
+use super::probe::probe;
 use super::{BoxStream, Frames, decode, elections, encode, link, queries};
 use crate::events::RefusalReason;
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, Side};
 use crate::stream::Purpose;
-use crate::transport::admission::{self, Caller};
-use crate::transport::instances::{Claim, Direction};
+use crate::transport::admission::{self, Caller, Claimant};
+use crate::transport::instances::key_hash;
 use crate::transport::kinds::DetectedKind;
 use crate::transport::registry::{Channel, ProgressReporter};
 use crate::transport::unidentified::PeerPermit;
@@ -77,6 +78,15 @@ impl Peer for Acceptor {
             self.ended.cancel();
             Status::invalid_argument("the first frame must be a Hello")
         })?;
+        if hello.purpose != Purpose::Query {
+            let has_joined = self.shared.instances.has_joined();
+            if self.ended.run_until_cancelled(has_joined).await != Some(true) {
+                self.ended.cancel();
+                return Err(Status::unavailable(
+                    "it waits, because another process has its id",
+                ));
+            }
+        }
         let uses_secret = hello.nonce.is_some() && self.shared.secret_policy.is_some();
         let uses_login = hello.login.is_some() && self.shared.parameters.logins.is_some();
         if !uses_secret && !uses_login {
@@ -144,7 +154,9 @@ impl Acceptor {
         };
         let checked = self.check(their_hello, &caller);
         match checked.map(|()| self.check_claim(their_hello)) {
-            Ok(Claim::Uncontested) => self.start_stream(their_hello, incoming, credentials),
+            Ok(Claim::Uncontested) => {
+                self.start_stream(their_hello, &caller, incoming, credentials)
+            }
             // The caller retries, and by then the probe has usually shown which process owns the
             // id.
             Ok(Claim::Contested) => {
@@ -153,7 +165,7 @@ impl Acceptor {
                     "it is still connected to another process with this server's id",
                 ))
             }
-            Ok(Claim::Duplicate) => {
+            Ok(Claim::Copy | Claim::Twin) => {
                 let local = self.shared.local.lock().clone();
                 let refused = self.refusal(RefusalReason::IdInUse, &local, their_hello);
                 Ok(self.refuse(refused, their_hello, credentials))
@@ -188,10 +200,10 @@ impl Acceptor {
         if their_hello.purpose == Purpose::Query {
             return Claim::Uncontested;
         }
-        let (member, caller) = (their_hello.from, their_hello.instance);
+        let (member, caller) = (their_hello.from, their_hello.caller());
         let claim = self.shared.instances.check(member, caller);
         if claim != Claim::Uncontested {
-            probe(&self.shared, member, caller);
+            probe(&self.shared, member, Some(caller));
         }
         claim
     }
@@ -199,9 +211,27 @@ impl Acceptor {
     /// Cancels `ended` as soon as another process answers at the caller's address.
     fn register_instance(&self, their_hello: &Hello, ended: &CancellationToken) {
         if self.shared.is_member(their_hello.from) {
-            let caller = (their_hello.from, their_hello.instance);
-            let instances = &self.shared.instances;
-            instances.register(caller, Direction::Accepted, ended);
+            let caller = (their_hello.from, their_hello.caller());
+            self.shared.instances.register(caller, None, ended);
+        }
+    }
+
+    /// This server's Hello, in an answer or a refusal.
+    fn our_hello(&self, their_hello: &Hello, Credentials { proof, login }: Credentials) -> Hello {
+        let (local, instances) = (self.shared.local.lock().clone(), &self.shared.instances);
+        let (peer, caller, own) = (their_hello.from, their_hello.caller(), instances.own());
+        let presence = Presence {
+            key_hash: key_hash(local.instance.key_for(peer)),
+            standing: own.standing(),
+            is_intact: own.is_intact(),
+            knows_other: instances.holder(peer).is_some_and(|it| it.0 != caller),
+            is_twin: instances.check(peer, caller) == Claim::Twin,
+        };
+        Hello {
+            proof,
+            login,
+            presence: Some(presence),
+            ..local.hello(peer, their_hello.purpose)
         }
     }
 
@@ -220,7 +250,7 @@ impl Acceptor {
         &self,
         refused: Refusal,
         their_hello: &Hello,
-        Credentials { proof, login }: Credentials,
+        credentials: Credentials,
     ) -> ResponseStream {
         let (id, reason) = (their_hello.from, refused.reason);
         let (refused_peer, refused) = match reason {
@@ -231,14 +261,11 @@ impl Acceptor {
             ),
             _ => (RefusedPeer::Caller(id), refused),
         };
-        self.shared.refusal_log.report(&refused_peer, refused);
+        if !their_hello.is_probe {
+            self.shared.refusal_log.report(&refused_peer, refused);
+        }
         self.ended.cancel();
-        let local = self.shared.local.lock().clone();
-        let our_hello = Hello {
-            proof,
-            login,
-            ..local.hello(their_hello.from, their_hello.purpose)
-        };
+        let our_hello = self.our_hello(their_hello, credentials);
         Box::pin(tokio_stream::once(Ok(encode::refusal(reason, &our_hello))))
     }
 
@@ -328,20 +355,18 @@ impl Acceptor {
     fn start_stream(
         &self,
         their_hello: &Hello,
+        caller: &Caller,
         incoming: Frames,
-        Credentials { proof, login }: Credentials,
+        credentials: Credentials,
     ) -> Result<ResponseStream, Status> {
         let shared = &self.shared;
-        let local = shared.local.lock().clone();
-        let (peer, from) = (their_hello.from, self.caller.from);
-        self.peer.get_or_init(|| (peer, !proof.is_empty()));
-        let policy = shared.secret_policy.as_ref().filter(|_| !proof.is_empty());
-        let our_hello = Hello {
-            members_with_secret: policy.map_or_else(Vec::new, |it| it.proven_among(local.others())),
-            proof,
-            login,
-            ..local.hello(peer, their_hello.purpose)
-        };
+        let (peer, from) = (their_hello.from, caller.from);
+        self.peer.get_or_init(|| (peer, caller.has_secret));
+        let mut our_hello = self.our_hello(their_hello, credentials);
+        if let Some(policy) = shared.secret_policy.as_ref().filter(|_| caller.has_secret) {
+            let local = shared.local.lock().clone();
+            our_hello.members_with_secret = policy.proven_among(local.others());
+        }
         let Some(permit) = admission::count_connection(shared, peer) else {
             self.ended.cancel();
             return Err(Status::resource_exhausted("too many connections"));
@@ -359,7 +384,8 @@ impl Acceptor {
             their_hello.config_version,
             their_hello.purpose
         );
-        let hello = encode::hello(&our_hello);
+        let (hello, process) = (encode::hello(&our_hello), their_hello.caller());
+        let claimant = caller.claimant(Some(process));
         Ok(match their_hello.purpose {
             Purpose::Election => {
                 self.register_instance(their_hello, &self.ended);
@@ -367,36 +393,45 @@ impl Acceptor {
                     elections::accept(shared, (peer, from), hello, incoming, &self.ended);
                 Box::pin(outgoing.map(Ok))
             }
-            Purpose::Follow => {
-                let link = shared.registry.register_accepted(peer, &shared.parameters);
-                self.reporter.attach(link.id);
-                shared
-                    .registry
-                    .expect_heartbeats(&link, (their_hello.instance, their_hello.link));
-                self.register_instance(their_hello, &link.gone);
-                let frames = tokio_stream::once(hello)
-                    .chain(OutgoingFrames(Arc::clone(&link), Channel::Data));
-                let (shared, ended) = (Arc::clone(shared), self.ended.clone());
-                self.shared.tasks.spawn(async move {
-                    let mut served = pin!(link::serve(&shared, &link, incoming));
-                    // The handshake may have timed out just as it succeeded.
-                    if ended.run_until_cancelled(&mut served).await.is_none() {
-                        link.gone.cancel();
-                        served.await;
-                    }
-                    ended.cancel();
-                });
-                Box::pin(frames.map(Ok))
-            }
+            Purpose::Follow => self.start_link(their_hello, claimant, hello, incoming),
             Purpose::Heartbeats => {
                 let frames = link::accept_heartbeats(shared, their_hello, incoming, &self.ended);
                 Box::pin(tokio_stream::once(hello).chain(frames).map(Ok))
             }
             Purpose::Query => {
-                let responses = queries::accept(shared, peer, hello, incoming, &self.ended);
+                let responses =
+                    queries::accept(shared, (peer, claimant), hello, incoming, &self.ended);
                 Box::pin(responses.map(Ok))
             }
         })
+    }
+
+    /// Serves the data connection of a link, and returns the frames to send, beginning with `hello`.
+    fn start_link(
+        &self,
+        their_hello: &Hello,
+        claimant: Option<Claimant>,
+        hello: pb::Frame,
+        incoming: Frames,
+    ) -> ResponseStream {
+        let (shared, ended) = (Arc::clone(&self.shared), self.ended.clone());
+        let registry = &self.shared.registry;
+        let link = registry.register_accepted(their_hello.from, claimant, &shared.parameters);
+        self.reporter.attach(link.id);
+        registry.expect_heartbeats(&link, (their_hello.caller(), their_hello.link));
+        self.register_instance(their_hello, &link.gone);
+        let frames =
+            tokio_stream::once(hello).chain(OutgoingFrames(Arc::clone(&link), Channel::Data));
+        self.shared.tasks.spawn(async move {
+            let mut served = pin!(link::serve(&shared, &link, incoming));
+            // The handshake may have timed out just as it succeeded.
+            if ended.run_until_cancelled(&mut served).await.is_none() {
+                link.gone.cancel();
+                served.await;
+            }
+            ended.cancel();
+        });
+        Box::pin(frames.map(Ok))
     }
 }
 

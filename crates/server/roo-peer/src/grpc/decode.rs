@@ -16,17 +16,17 @@ use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
+use roo_zab::instances::Standing;
 use roo_zab::message::{PeerKind, PeerState, Report, Suspicion, TransferReason, Vote};
 use roo_zab::{Batch, Message, Notification, Proposal, RecoveryStatus};
 
 use super::generated as pb;
 use super::generated::packet::Kind;
-use super::handshake::{Hello, MAJOR};
+use super::handshake::{Hello, MAJOR, Presence};
 use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
 use crate::limits::BATCH_BYTES;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
-use crate::transport::instances::InstanceId;
 use crate::transport::message_size;
 
 /// Describes invalid data from a peer.
@@ -76,7 +76,7 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         minor: hello.minor,
         identity: hello.identity,
         from: ServerId(hello.from),
-        instance: InstanceId(hello.instance),
+        instance: hello.instance,
         link: roo_zab::message::LinkId(hello.link),
         to: ServerId(hello.to),
         purpose,
@@ -99,6 +99,27 @@ pub(super) fn hello(hello: &pb::Hello) -> Result<Hello> {
         },
         proof: hello.proof.as_ref().map_or_else(Vec::new, proof),
         login: hello.login.as_ref().map(|login| login.token.clone()),
+        key: hello.key[..].try_into().ok(),
+        is_probe: hello.probe && purpose == Purpose::Query,
+        presence: hello.presence.as_ref().map(presence).transpose()?,
+    })
+}
+
+fn presence(presence: &pb::Presence) -> Result<Presence> {
+    let Ok(key_hash) = presence.key_hash[..].try_into() else {
+        return protocol_error(format!("a hash of {} bytes", presence.key_hash.len()));
+    };
+    Ok(Presence {
+        key_hash: u128::from_be_bytes(key_hash),
+        standing: match presence.standing() {
+            pb::Standing::Waiting => Standing::Waiting,
+            pb::Standing::Starting => Standing::Starting,
+            pb::Standing::Leaderless | pb::Standing::Unspecified => Standing::Looking,
+            pb::Standing::Serving => Standing::Serving,
+        },
+        is_intact: presence.intact,
+        knows_other: presence.knows_other,
+        is_twin: presence.twin,
     })
 }
 

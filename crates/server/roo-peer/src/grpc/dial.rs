@@ -5,6 +5,7 @@
 use std::error::Error;
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,8 +14,10 @@ use hyper::client::conn::http2;
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use roo_proto::ensemble::Member;
 use roo_proto::ids::ServerId;
 use roo_zab::PeerKind;
+use roo_zab::instances::{Answer, OwnClaim, ProcessId, Standing};
 use roo_zab::message::LinkId;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -32,16 +35,16 @@ use super::generated::frame::Kind;
 use super::generated::peer_client::PeerClient;
 use super::handshake::{self, Hello, MAJOR};
 use super::preface::{PrefaceCheck, PrefaceError, PrefaceErrors};
-use super::{Frames, HTTP_FRAME_BYTES, decode, encode, max_frame_bytes};
-use crate::events::RefusalReason;
+use super::{Frames, HTTP_FRAME_BYTES, decode, encode, max_frame_bytes, probe};
+use crate::events::{ClusterId, RefusalReason};
 use crate::limits::{FLUSH_TIMEOUT, PING_TIMEOUT, WINDOW_BYTES};
 use crate::login::{self, OwnLogin, Protocol};
 use crate::refusal::{Refusal, RefusedPeer};
 use crate::secret::{self, Exchange, Nonce, SecretPolicy, Side};
 use crate::stream::{PeerStream, Purpose, start_monitor};
 use crate::tls::{self, BoxError, TlsPeer};
-use crate::transport::dial::{DialError, begin_login, connect};
-use crate::transport::instances::{Direction, InstanceId};
+use crate::transport::dial::{Connection, DialError, Target, begin_login};
+use crate::transport::instances::Survey;
 use crate::transport::{Shared, admission};
 
 /// Dials a peer and performs the handshake. Sends `frames` after our Hello, and returns the frames
@@ -55,100 +58,137 @@ pub(super) async fn dial(
     frames: impl Stream<Item = pb::Frame> + Send + 'static,
     ended: &CancellationToken,
 ) -> Result<Frames, DialError> {
-    let opened = open(shared, to, purpose, link, frames, ended).await;
-    opened.map(|(incoming, _)| incoming)
-}
-
-/// Finds out in the background whether `caller` is the process at a member's address.
-pub(super) fn probe(shared: &Arc<Shared>, member: ServerId, caller: InstanceId) {
-    if !shared.instances.begin_probe(member) {
-        return;
+    if shared.instances.own().standing() == Standing::Waiting {
+        return Err(DialError::Unreachable(
+            "another process has this server's id".into(),
+        ));
     }
-    let shared = Arc::clone(shared);
-    shared.tasks.clone().spawn(async move {
-        let (frames, ended) = (tokio_stream::empty(), shared.stop.child_token());
-        let opened = open(&shared, member, Purpose::Query, None, frames, &ended);
-        let opened = shared.stop.run_until_cancelled(Box::pin(opened)).await;
-        let answered = opened.and_then(Result::ok).map(|(_, instance)| instance);
-        shared.instances.end_probe(member, caller, answered);
-        ended.cancel();
-    });
-}
-
-/// Like [`dial`], and also returns which process has answered.
-async fn open(
-    shared: &Arc<Shared>,
-    to: ServerId,
-    purpose: Purpose,
-    link: Option<LinkId>,
-    frames: impl Stream<Item = pb::Frame> + Send + 'static,
-    ended: &CancellationToken,
-) -> Result<(Frames, InstanceId), DialError> {
-    let local = shared.local.lock().clone();
-    let mut hello = local.hello(to, purpose);
-    hello.link = link.unwrap_or(hello.link);
-    let member = local.ensemble.members.get(&to).cloned();
-    let random_error = |error: io::Error| DialError::Unreachable(error.to_string());
-    if let Some(policy) = &shared.secret_policy {
-        hello.nonce = Some(secret::nonce().map_err(random_error)?);
-        hello.members_with_secret = policy.proven_among(local.others());
-    }
-    let Some(member) = member else {
-        let why = format!("server {} is not in the ensemble", to.0);
-        return Err(DialError::Unreachable(why));
-    };
-    let login = begin_login(shared, (to, login::host_of(&member)), Protocol::Grpc).await;
-    let login = login.map_err(DialError::Unreachable)?;
-    hello.login = login.as_ref().map(|login| login.first_token.clone());
-    let (stream, endpoint) = connect(shared, to, &member.addresses)
-        .await
-        .map_err(DialError::Unreachable)?;
-    let (steps, gate) = mpsc::channel(3);
-    // Can't fail: the new channel has room.
-    let _ = steps.try_send(GateStep::Send(Box::new(encode::hello(&hello))));
-    let errors = PrefaceErrors::default();
+    let member = shared.member(to);
+    let member = member
+        .ok_or_else(|| DialError::Unreachable(format!("server {} is not in the ensemble", to.0)))?;
+    let call = Call::new(shared, (to, &member), purpose).await;
+    let mut call = call.map_err(DialError::Unreachable)?;
+    call.hello.link = link.unwrap_or(call.hello.link);
+    let connected = Box::pin(probe::connect(shared, to, &member)).await;
+    let (connection, resolved) = connected.map_err(DialError::Unreachable)?;
+    let (target, errors) = (connection.target.clone(), PrefaceErrors::default());
     let data_link = link.filter(|_| purpose == Purpose::Follow);
-    let open_stream = async {
-        let (mut stream, peer) = shared.encrypt(stream, (to, &member), &endpoint).await?;
-        let mut reporter = shared.registry.reporter(data_link);
-        let idle = shared.parameters.idle_timer();
-        start_monitor(&mut stream, idle, move |bytes| reporter.on_bytes(bytes));
-        let stream = PrefaceCheck::new(stream, errors.clone());
-        let channel = channel(shared, stream, ended).await?;
-        let incoming = open_stream(shared, channel, &endpoint, Gate::new(gate)).await?;
-        let handshake = Handshake {
-            hello: &hello,
-            tls: peer,
-            login,
-            endpoint: &endpoint,
-        };
-        handshake.read_reply(shared, incoming, &steps).await
-    };
-    let reply = match timeout(shared.parameters.handshake_timeout, open_stream).await {
-        Ok(Ok(mut reply)) => {
+    let made = call.make(shared, &member, connection, (data_link, &errors), ended);
+    let opened = match timeout(shared.parameters.handshake_timeout, made).await {
+        Ok(Ok((mut reply, steps))) => {
             let (has_secret, tls) = (reply.exchange.is_some(), reply.tls.take());
-            check_reply(shared, (to, data_link), &endpoint, tls.is_some(), reply)
-                .inspect(|_| end_when_refused(shared, to, has_secret, tls, ended))
+            let reached = (&target, resolved);
+            check_reply(shared, (to, data_link), reached, tls.is_some(), reply).map(
+                |(incoming, process)| {
+                    end_when_refused(shared, to, has_secret, tls, ended);
+                    shared
+                        .instances
+                        .register((to, process), Some(target), ended);
+                    // Release `frames`. They are sent after the handshake frames that are already queued.
+                    drop(steps.try_send(GateStep::Open(Box::pin(frames))));
+                    incoming
+                },
+            )
         }
         Ok(Err(error)) => Err(classify_error(
             shared,
             to,
-            &endpoint,
+            &target.endpoint,
             error.as_ref(),
             &errors,
         )),
-        Err(_) => Err(DialError::Unreachable(format!("{endpoint} did not answer"))),
+        Err(_) => Err(DialError::Unreachable(format!(
+            "{} did not answer",
+            target.endpoint
+        ))),
     };
-    match reply {
-        Ok((_, instance)) => {
-            let instances = &shared.instances;
-            instances.register((to, instance), Direction::Dialled, ended);
-            // Release `frames`. They are sent after the handshake frames that are already queued.
-            drop(steps.try_send(GateStep::Open(Box::pin(frames))));
+    opened.inspect_err(|_| ended.cancel())
+}
+
+/// Asks which process is at the other end of a connection. Reports no errors.
+pub(super) async fn ask(
+    shared: &Arc<Shared>,
+    (to, member): (ServerId, &Member),
+    connection: Connection,
+) -> Option<Answer> {
+    let mut call = Call::new(shared, (to, member), Purpose::Query).await.ok()?;
+    call.hello.is_probe = true;
+    let (ended, errors) = (shared.stop.child_token(), PrefaceErrors::default());
+    let (_end, endpoint) = (
+        ended.clone().drop_guard(),
+        connection.target.endpoint.clone(),
+    );
+    let made = call.make(shared, member, connection, (None, &errors), &ended);
+    let (reply, _) = timeout(shared.parameters.handshake_timeout, made)
+        .await
+        .ok()?
+        .ok()?;
+    let (hello, refusal) = decode_reply(reply.first)?;
+    let trust = check_trust(
+        shared,
+        to,
+        &endpoint,
+        &hello,
+        reply.exchange.as_ref(),
+        reply.login,
+    );
+    Some(hello.answer(trust.is_err() || is_mismatched(to, &hello, refusal)))
+}
+
+/// Sends the frames of a handshake, and then opens the stream.
+type Steps = mpsc::Sender<GateStep<pb::Frame>>;
+
+/// A handshake that is about to begin.
+struct Call {
+    hello: Hello,
+    login: Option<OwnLogin>,
+}
+
+impl Call {
+    async fn new(
+        shared: &Arc<Shared>,
+        (to, member): (ServerId, &Member),
+        purpose: Purpose,
+    ) -> Result<Self, String> {
+        let local = shared.local.lock().clone();
+        let mut hello = local.hello(to, purpose);
+        hello.key = Some(local.instance.key_for(to));
+        if let Some(policy) = &shared.secret_policy {
+            hello.nonce = Some(secret::nonce().map_err(|error| error.to_string())?);
+            hello.members_with_secret = policy.proven_among(local.others());
         }
-        Err(_) => ended.cancel(),
+        let login = begin_login(shared, (to, login::host_of(member)), Protocol::Grpc).await?;
+        hello.login = login.as_ref().map(|login| login.first_token.clone());
+        Ok(Self { hello, login })
     }
-    reply
+
+    async fn make(
+        self,
+        shared: &Arc<Shared>,
+        member: &Member,
+        Connection { stream, target }: Connection,
+        (data_link, errors): (Option<LinkId>, &PrefaceErrors),
+        ended: &CancellationToken,
+    ) -> Result<(HelloReply, Steps), BoxError> {
+        let (steps, gate) = mpsc::channel(3);
+        // Can't fail: the new channel has room.
+        let _ = steps.try_send(GateStep::Send(Box::new(encode::hello(&self.hello))));
+        let (to, endpoint) = (self.hello.to, &target.endpoint);
+        let (mut stream, tls) = shared.encrypt(stream, (to, member), endpoint).await?;
+        let mut reporter = shared.registry.reporter(data_link);
+        let idle = shared.parameters.idle_timer();
+        start_monitor(&mut stream, idle, move |bytes| reporter.on_bytes(bytes));
+        let channel = channel(shared, PrefaceCheck::new(stream, errors.clone()), ended).await?;
+        let incoming = open_stream(shared, channel, endpoint, Gate::new(gate)).await?;
+        let handshake = Handshake {
+            hello: &self.hello,
+            tls,
+            login: self.login,
+            endpoint,
+        };
+        let reply = handshake.read_reply(shared, incoming, &steps).await?;
+        Ok((reply, steps))
+    }
 }
 
 /// Ends a stream as soon as its peer would no longer be accepted.
@@ -194,7 +234,7 @@ impl Handshake<'_> {
         mut self,
         shared: &Shared,
         mut incoming: Frames,
-        steps: &mpsc::Sender<GateStep<pb::Frame>>,
+        steps: &Steps,
     ) -> Result<HelloReply, BoxError> {
         let eof_error = || io::Error::from(io::ErrorKind::UnexpectedEof);
         let mut exchange = None;
@@ -346,11 +386,30 @@ impl Service<http::Request<Body>> for Channel {
     }
 }
 
+/// The peer's Hello, and its reason if that came in a refusal.
+fn decode_reply(first: pb::Frame) -> Option<(Hello, Option<RefusalReason>)> {
+    let (hello, refusal) = match first.kind? {
+        Kind::Hello(hello) => (hello, None),
+        Kind::Refusal(refusal) => {
+            let reason = decode::refusal(&refusal);
+            (refusal.hello?, Some(reason))
+        }
+        _ => return None,
+    };
+    Some((decode::hello(&hello).ok()?, refusal))
+}
+
+/// See [`Answer::is_mismatched`].
+fn is_mismatched(to: ServerId, theirs: &Hello, refusal: Option<RefusalReason>) -> bool {
+    use RefusalReason::{IdInUse, NotAMember, SameId};
+    theirs.from != to || refusal.is_some_and(|it| !matches!(it, SameId | IdInUse | NotAMember))
+}
+
 /// Checks the peer's answer; the peer has checked our Hello in the same way.
 fn check_reply(
     shared: &Arc<Shared>,
     (to, link): (ServerId, Option<LinkId>),
-    endpoint: &str,
+    (target, resolved): (&Target, Vec<SocketAddr>),
     used_tls: bool,
     HelloReply {
         first,
@@ -359,17 +418,9 @@ fn check_reply(
         login,
         ..
     }: HelloReply,
-) -> Result<(Frames, InstanceId), DialError> {
-    let (their_hello, refusal) = match first.kind {
-        Some(Kind::Hello(hello)) => (Some(hello), None),
-        Some(Kind::Refusal(refusal)) => {
-            let reason = decode::refusal(&refusal);
-            (refusal.hello, Some(reason))
-        }
-        _ => (None, None),
-    };
-    let refused_peer = RefusedPeer::Server(to);
-    let Some(Ok(their_hello)) = their_hello.as_ref().map(decode::hello) else {
+) -> Result<(Frames, ProcessId), DialError> {
+    let (refused_peer, endpoint) = (RefusedPeer::Server(to), &target.endpoint);
+    let Some((their_hello, refusal)) = decode_reply(first) else {
         let text = format!("server {} at {endpoint} did not identify itself", to.0);
         shared
             .refusal_log
@@ -380,14 +431,17 @@ fn check_reply(
         login.on_rejected();
     }
     let trust = check_trust(shared, to, endpoint, &their_hello, exchange.as_ref(), login);
-    // Only a trusted peer may report its cluster id, because a mismatch can stop this server.
-    if trust.is_ok() && their_hello.from == to && their_hello.major == MAJOR {
-        shared
-            .events
-            .on_handshake(to, link, their_hello.cluster_id, PeerKind::RooKeeper);
-        shared.events.on_client_ports(to, their_hello.client_ports);
+    let answer = their_hello.answer(trust.is_err() || is_mismatched(to, &their_hello, refusal));
+    let answers = vec![(target.clone(), answer)];
+    if !shared.instances.may_use(to, &Survey { resolved, answers }) {
+        let why = format!("{endpoint}: only a second process with its id answers");
+        return Err(DialError::Unreachable(why));
     }
     let local = shared.local.lock().clone();
+    // Only a trusted peer may report its cluster id, because a mismatch can stop this server.
+    if trust.is_ok() && their_hello.from == to && their_hello.major == MAJOR {
+        report_answer(shared, link, &their_hello, &answer, local.cluster_id);
+    }
     let verdict = match refusal {
         Some(reason) => Err(reason),
         None => local.check(&their_hello).and(match their_hello.from == to {
@@ -414,7 +468,25 @@ fn check_reply(
         policy.record(to, reported, local.others());
     }
     shared.refusal_log.forget(&refused_peer);
-    Ok((incoming, their_hello.instance))
+    Ok((incoming, answer.process))
+}
+
+/// Passes on what a trusted member has said.
+fn report_answer(
+    shared: &Shared,
+    link: Option<LinkId>,
+    theirs: &Hello,
+    answer: &Answer,
+    own: Option<ClusterId>,
+) {
+    if answer.reports_cluster_id(own) {
+        let events = &shared.events;
+        events.on_handshake(theirs.from, link, theirs.cluster_id, PeerKind::RooKeeper);
+        events.on_client_ports(theirs.from, theirs.client_ports);
+    }
+    if theirs.presence.is_some_and(|it| it.is_twin) && !answer.is_foreign(own) {
+        shared.instances.change_own(OwnClaim::on_refused_as_twin);
+    }
 }
 
 /// Checks that the peer has proved the shared secret and completed the login, if these are

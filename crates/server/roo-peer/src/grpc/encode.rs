@@ -12,13 +12,14 @@ use roo_proto::recovery::Position;
 use roo_replica::peer_message::{
     ForwardedRequest, PeerMessage, SnapshotPart, ToLeader, ToLearner, Verdict,
 };
+use roo_zab::instances::Standing;
 use roo_zab::message::{PeerState, TransferReason};
 use roo_zab::{Message, Notification, Proposal, RecoveryStatus};
 
 use super::generated as pb;
 use super::generated::frame::Kind as FrameKind;
 use super::generated::packet::Kind;
-use super::handshake::Hello;
+use super::handshake::{Hello, Presence};
 use crate::events::RefusalReason;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
@@ -47,7 +48,7 @@ fn hello_message(hello: &Hello) -> pb::Hello {
         minor: hello.minor,
         identity: hello.identity,
         from: hello.from.0,
-        instance: hello.instance.0,
+        instance: hello.instance,
         link: hello.link.0,
         to: hello.to.0,
         purpose: purpose.into(),
@@ -67,6 +68,27 @@ fn hello_message(hello: &Hello) -> pb::Hello {
             .map_or_else(Bytes::new, |nonce| Bytes::copy_from_slice(&nonce)),
         proof: (!hello.proof.is_empty()).then(|| proof_message(hello.proof.clone())),
         login: hello.login.clone().map(|token| pb::Login { token }),
+        key: hello
+            .key
+            .map_or_else(Bytes::new, |key| Bytes::copy_from_slice(&key)),
+        probe: hello.is_probe,
+        presence: hello.presence.map(presence),
+    }
+}
+
+fn presence(presence: Presence) -> pb::Presence {
+    let standing = match presence.standing {
+        Standing::Waiting => pb::Standing::Waiting,
+        Standing::Starting => pb::Standing::Starting,
+        Standing::Looking => pb::Standing::Leaderless,
+        Standing::Serving => pb::Standing::Serving,
+    };
+    pb::Presence {
+        key_hash: Bytes::copy_from_slice(&presence.key_hash.to_be_bytes()),
+        standing: standing.into(),
+        intact: presence.is_intact,
+        knows_other: presence.knows_other,
+        twin: presence.is_twin,
     }
 }
 
@@ -103,8 +125,11 @@ pub(super) fn refusal(reason: RefusalReason, our_hello: &Hello) -> pb::Frame {
         RefusalReason::WrongCertificate => pb::Reason::WrongCertificate,
         RefusalReason::NoLogin => pb::Reason::NoLogin,
         RefusalReason::WrongLogin => pb::Reason::WrongLogin,
-        // These reasons are never sent: without a common protocol, no frames can be exchanged.
-        RefusalReason::NotAPeer | RefusalReason::NoTls => pb::Reason::Unspecified,
+        // These reasons are never sent: without a common protocol, no frames can be exchanged, and an
+        // unproven caller isn't refused.
+        RefusalReason::NotAPeer | RefusalReason::NoTls | RefusalReason::Unproven => {
+            pb::Reason::Unspecified
+        }
     };
     frame(FrameKind::Refusal(pb::Refusal {
         reason: reason.into(),

@@ -109,6 +109,34 @@ pub struct Hello {
     /// With FOLLOW and HEARTBEATS: the caller's number for the link, which pairs its two connections.
     #[prost(uint64, tag = "16")]
     pub link: u64,
+    /// From a caller: 32 secret bytes that its process only sends to this receiver.
+    #[prost(bytes = "bytes", tag = "17")]
+    pub key: ::prost::bytes::Bytes,
+    /// With QUERY: the caller only wants the answer's Hello, so a refusal isn't logged.
+    #[prost(bool, tag = "18")]
+    pub probe: bool,
+    /// From an acceptor, also in a Refusal.
+    #[prost(message, optional, tag = "19")]
+    pub presence: ::core::option::Option<Presence>,
+}
+/// Which process answers at an address, and how far it has come.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Presence {
+    /// The first 16 bytes of the SHA-256 of the key that the sender presents when it calls the receiver.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key_hash: ::prost::bytes::Bytes,
+    /// Whether it takes part in its ensemble.
+    #[prost(enumeration = "Standing", tag = "2")]
+    pub standing: i32,
+    /// It trusts its files.
+    #[prost(bool, tag = "3")]
+    pub intact: bool,
+    /// It's connected to another process that has the caller's id.
+    #[prost(bool, tag = "4")]
+    pub knows_other: bool,
+    /// It has found the caller at a member's name beside a process that served, so the caller must wait.
+    #[prost(bool, tag = "5")]
+    pub twin: bool,
 }
 /// Identifies a transaction history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -160,7 +188,7 @@ pub struct Refusal {
 /// Closes a link deliberately.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Close {
-    /// A human-readable reason.
+    /// A human-readable reason. "Unproven" tells a learner that the leader keeps it waiting.
     #[prost(string, tag = "1")]
     pub why: ::prost::alloc::string::String,
 }
@@ -712,6 +740,47 @@ pub struct DigestVerdict {
     /// What the comparison has shown so far.
     #[prost(enumeration = "Verdict", tag = "2")]
     pub verdict: i32,
+}
+/// How far a process has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Standing {
+    /// Never sent.
+    Unspecified = 0,
+    /// It stays out, because another process has its id.
+    Waiting = 1,
+    /// It's asking its own name whether that is so.
+    Starting = 2,
+    /// It takes part, but has no leader.
+    Leaderless = 3,
+    /// It serves clients.
+    Serving = 4,
+}
+impl Standing {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STANDING_UNSPECIFIED",
+            Self::Waiting => "WAITING",
+            Self::Starting => "STARTING",
+            Self::Leaderless => "LEADERLESS",
+            Self::Serving => "SERVING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STANDING_UNSPECIFIED" => Some(Self::Unspecified),
+            "WAITING" => Some(Self::Waiting),
+            "STARTING" => Some(Self::Starting),
+            "LEADERLESS" => Some(Self::Leaderless),
+            "SERVING" => Some(Self::Serving),
+            _ => None,
+        }
+    }
 }
 /// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

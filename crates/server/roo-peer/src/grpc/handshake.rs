@@ -2,8 +2,13 @@
 //! `Hello` that identifies it, and checks the other's. This module has the checks that both sides
 //! make, and the log messages that explain a refusal.
 
+use std::net::SocketAddr;
+
 use bytes::Bytes;
+use roo_proto::ensemble::host_and_port;
 use roo_proto::ids::ServerId;
+use roo_zab::effect::Applicant;
+use roo_zab::instances::{Answer, ProcessId, Standing};
 use roo_zab::message::LinkId;
 
 use crate::events::{ClientPortNumbers, ClusterId, RefusalReason};
@@ -11,7 +16,7 @@ use crate::login;
 use crate::secret::Nonce;
 use crate::stream::Purpose;
 use crate::transport::LocalServer;
-use crate::transport::instances::InstanceId;
+use crate::transport::instances::{Key, key_hash};
 
 /// The protocol's major version. Servers with another one are refused.
 pub(crate) const MAJOR: u32 = 4;
@@ -26,7 +31,7 @@ pub(crate) struct Hello {
     /// A hash of the name of the sender's ensemble, if a name is configured.
     pub(crate) identity: Option<u64>,
     pub(crate) from: ServerId,
-    pub(crate) instance: InstanceId,
+    pub(crate) instance: u64,
     pub(crate) to: ServerId,
     pub(crate) purpose: Purpose,
     /// The dialler's id for the link that the stream belongs to, or 0.
@@ -46,6 +51,55 @@ pub(crate) struct Hello {
     pub(crate) login: Option<Bytes>,
     /// The members that the sender knows to have the shared secret.
     pub(crate) members_with_secret: Vec<ServerId>,
+    /// Set by the dialling server; see [`ProcessId::key_hash`].
+    pub(crate) key: Option<Key>,
+    /// Whether the dialling server only wants the answer's Hello.
+    pub(crate) is_probe: bool,
+    /// Set by the accepting server.
+    pub(crate) presence: Option<Presence>,
+}
+
+/// What an accepting server says about its process; see [`Answer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Presence {
+    pub(crate) key_hash: u128,
+    pub(crate) standing: Standing,
+    pub(crate) is_intact: bool,
+    pub(crate) knows_other: bool,
+    /// Whether it takes the caller for a twin.
+    pub(crate) is_twin: bool,
+}
+
+impl Hello {
+    /// The process that has sent this Hello as a caller.
+    pub(crate) fn caller(&self) -> ProcessId {
+        ProcessId {
+            instance: self.instance,
+            key_hash: self.key.map(key_hash),
+        }
+    }
+
+    /// This Hello as an accepting server's answer.
+    pub(crate) fn answer(&self, is_mismatched: bool) -> Answer {
+        // Version 0.6.0 only reveals whether it has ever served.
+        let has_served = self.cluster_id.is_some_and(|it| it.is_settled);
+        let standing = if has_served {
+            Standing::Serving
+        } else {
+            Standing::Looking
+        };
+        Answer {
+            process: ProcessId {
+                instance: self.instance,
+                key_hash: self.presence.map(|it| it.key_hash),
+            },
+            standing: self.presence.map_or(standing, |it| it.standing),
+            is_intact: self.presence.map_or(has_served, |it| it.is_intact),
+            cluster_id: self.cluster_id,
+            is_mismatched,
+            knows_other: self.presence.is_some_and(|it| it.knows_other),
+        }
+    }
 }
 
 impl LocalServer {
@@ -55,7 +109,7 @@ impl LocalServer {
             minor: MINOR,
             identity: self.identity,
             from: self.id,
-            instance: self.instance,
+            instance: self.instance.number,
             to,
             purpose,
             link: LinkId(0),
@@ -67,6 +121,9 @@ impl LocalServer {
             proof: Vec::new(),
             login: None,
             members_with_secret: Vec::new(),
+            key: None,
+            is_probe: false,
+            presence: None,
         }
     }
 
@@ -179,6 +236,44 @@ pub(crate) fn outbound_refusal_text(
             common_refusal_text(reason, local, theirs, &callee)
         }
     }
+}
+
+/// The reason with which a leader closes the link of an unproven learner.
+pub(crate) const UNPROVEN: &str = "Unproven";
+
+/// Describes, for a leader, a caller that it keeps waiting.
+pub(crate) fn unproven_caller_text(
+    (id, from): (ServerId, SocketAddr),
+    applicant: Applicant,
+    is_member: bool,
+) -> String {
+    let (peer_port, election_port) = applicant.ports.unwrap_or((2888, Some(3888)));
+    let mut line = host_and_port(&from.ip().to_canonical().to_string(), peer_port);
+    line.extend(election_port.map(|port| format!(":{port}")));
+    line.extend(applicant.is_observer.then_some(":observer"));
+    let (why, command) = match is_member {
+        true => (
+            "it doesn't answer at the address in that server's line",
+            format!("replace {}", id.0),
+        ),
+        false => ("no member lists it at that address", "add".to_owned()),
+    };
+    format!(
+        "server {0} at {1} waits, and gets no data, because {why}. If it belongs to this ensemble, \
+         run `roo member {command} '{0}={line}'`, or give all servers a shared secret; otherwise stop it",
+        id.0,
+        from.ip().to_canonical()
+    )
+}
+
+/// Describes, for a learner, why its leader keeps it waiting.
+pub(crate) fn unproven_text(me: ServerId, leader: ServerId) -> String {
+    format!(
+        "this server waits, and gets no data, because its leader, server {}, finds no server.{} line \
+         whose address leads here. The leader's log and `roo status` have the `roo member` command that \
+         admits it; a shared secret on all servers does that, too. If this server was removed, stop it",
+        leader.0, me.0
+    )
 }
 
 /// Advice for a new server that has the secret before the rest of its ensemble.

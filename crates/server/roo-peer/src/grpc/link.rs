@@ -15,9 +15,11 @@ use tokio_util::sync::CancellationToken;
 use super::gate::{Gate, GateStep};
 use super::generated as pb;
 use super::generated::frame::Kind;
-use super::handshake::Hello;
+use super::handshake::{Hello, UNPROVEN, unproven_text};
 use super::{Frames, decode, dial, encode};
+use crate::events::RefusalReason;
 use crate::limits::FLUSH_TIMEOUT;
+use crate::refusal::{Refusal, RefusedPeer};
 use crate::stream::Purpose;
 use crate::transport::Shared;
 use crate::transport::dial::open_link;
@@ -61,7 +63,7 @@ pub(super) fn accept_heartbeats(
     incoming: Frames,
     ended: &CancellationToken,
 ) -> Gate<pb::Frame> {
-    let (peer, key) = (hello.from, (hello.instance, hello.link));
+    let (peer, key) = (hello.from, (hello.caller(), hello.link));
     let (shared, ended) = (Arc::clone(shared), ended.clone());
     let (steps, gate) = mpsc::channel(1);
     shared.tasks.clone().spawn(async move {
@@ -107,6 +109,13 @@ pub(super) async fn serve(shared: &Shared, link: &Link, mut incoming: Frames) {
     link.log_end(&end);
     match end {
         LinkEnd::Closing => drain(&mut incoming).await,
+        LinkEnd::Lost(why) if why == UNPROVEN && link.id.0.is_multiple_of(2) => {
+            let text = unproven_text(shared.parameters.id, link.peer);
+            let waits = Refusal::new(RefusalReason::Unproven, text);
+            shared
+                .refusal_log
+                .report(&RefusedPeer::Waiting(link.peer), waits);
+        }
         LinkEnd::Lost(_) => {}
         LinkEnd::ProtocolError(what) => {
             shared.registry.abort_with_reason(link, what);

@@ -17,10 +17,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::generated as pb;
 use super::generated::frame::Kind;
+use super::probe::is_vouched;
 use super::{Frames, dial, encode};
+use crate::events::Asker;
 use crate::limits::{MAX_PENDING_QUERIES, MAX_QUERY_BYTES, MAX_RESPONSE_BYTES, QUERY_IDLE_TIMEOUT};
 use crate::stream::Purpose;
 use crate::transport::Shared;
+use crate::transport::admission::Claimant;
 
 /// The streams that this server has opened.
 #[derive(Default)]
@@ -106,7 +109,7 @@ async fn send_queries(
 /// Answers the queries on a stream that another server has opened.
 pub(super) fn accept(
     shared: &Arc<Shared>,
-    peer: ServerId,
+    (peer, claimant): (ServerId, Option<Claimant>),
     hello: pb::Frame,
     mut incoming: Frames,
     ended: &CancellationToken,
@@ -125,7 +128,7 @@ pub(super) fn accept(
             else {
                 break;
             };
-            let response = respond(&shared, peer, query.text).await;
+            let response = respond(&shared, (peer, claimant), query.text).await;
             if frames.send(encode::response(response)).await.is_err() {
                 break;
             }
@@ -137,12 +140,27 @@ pub(super) fn accept(
 
 /// Asks the local server to answer a query. Returns no bytes if it refuses or times out, or if the
 /// query or the response is too large.
-async fn respond(shared: &Shared, peer: ServerId, query: Bytes) -> Bytes {
+async fn respond(
+    shared: &Arc<Shared>,
+    (peer, claimant): (ServerId, Option<Claimant>),
+    query: Bytes,
+) -> Bytes {
     if query.len() > MAX_QUERY_BYTES {
         return Bytes::new();
     }
+    let is_proven = match claimant {
+        Some(claimant) => is_proven(shared, peer, claimant).await,
+        None => true,
+    };
     let (response, receiver) = oneshot::channel();
-    shared.events.on_query(peer, query, response);
+    shared.events.on_query(
+        Asker {
+            id: peer,
+            is_proven,
+        },
+        query,
+        response,
+    );
     let response = timeout(shared.parameters.handshake_timeout, receiver).await;
     let response = response.ok().and_then(Result::ok).unwrap_or_default();
     if response.len() > MAX_RESPONSE_BYTES {
@@ -154,4 +172,13 @@ async fn respond(shared: &Shared, peer: ServerId, query: Bytes) -> Bytes {
         return Bytes::new();
     }
     response
+}
+
+/// Judges each query afresh, because the lists change while a stream is open.
+async fn is_proven(shared: &Arc<Shared>, peer: ServerId, claimant: Claimant) -> bool {
+    // A leader knows further lists, and a new server that follows it needs the key of the session passwords.
+    let has_link = |it| shared.registry.has_vouched_link(peer, it);
+    let line = shared.confirmed.lock().members.get(&peer).cloned();
+    claimant.process.is_some_and(has_link)
+        || is_vouched(shared, (peer, claimant), Vec::from_iter(line)).await
 }

@@ -20,6 +20,7 @@ use super::{decode, dial, encode, generated};
 use crate::events::RefusalReason;
 use crate::stream::Purpose;
 use crate::tests::{ensemble, looking};
+use crate::transport::instances::Instance;
 use crate::transport::{LocalServer, message_size};
 
 /// Encodes messages and decodes them again.
@@ -36,6 +37,11 @@ fn notification_round_trip(it: &Notification) -> Result<Notification, decode::Pr
         other => panic!("{other:?}"),
     }
 }
+
+const INSTANCE: Instance = Instance {
+    number: 7,
+    seed: [0; 16],
+};
 
 #[test]
 fn a_broken_connection_is_explained_without_rust_code() {
@@ -58,7 +64,7 @@ fn another_major_version_is_reported_on_both_sides() {
             cluster_id: None,
             client_ports: crate::ClientPortNumbers::default(),
             ensemble: ensemble(&[(1, 1), (2, 2)]),
-            instance: crate::transport::instances::InstanceId(7),
+            instance: INSTANCE,
             own_member: None,
         };
         let theirs = Hello {
@@ -293,7 +299,7 @@ fn control_frames(ensemble: Ensemble) -> Vec<generated::Frame> {
             secure: Some(2281),
         },
         ensemble,
-        instance: crate::transport::instances::InstanceId(7),
+        instance: INSTANCE,
         own_member: None,
     };
     let hello = |purpose| Hello {

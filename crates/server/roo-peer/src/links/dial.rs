@@ -152,6 +152,9 @@ async fn connect(
     newest: &LatestNotification,
     ended: &CancellationToken,
 ) -> Result<ElectionConnection, DialError> {
+    if !shared.instances.has_joined().await {
+        return Err(DialError::Refused);
+    }
     let kind = apache::elections::detect_kind(shared, peer).await;
     if let DetectedKind::Apache(connection) = kind.map_err(DialError::Unreachable)? {
         return Ok(ElectionConnection::Apache(connection));

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::accept::handle_connection;
 use super::dial::dial_members;
+use super::own_id;
 use crate::error::StartError;
 use crate::events::PeerEvent;
 use crate::parameters::{Joiners, Parameters};
@@ -31,7 +32,7 @@ pub(super) async fn start_listening(shared: &Arc<Shared>) -> Result<(), StartErr
         return Err(StartError::NotAMember(id.0));
     }
     match listen(shared, Port::Peer, handle_connection).await {
-        Ok(()) => shared.is_listening.store(true, Ordering::SeqCst),
+        Ok(()) => on_listening(shared),
         Err(error) if should_give_up(shared, &error, 1) => return Err(error),
         Err(error) => retry_in_background(shared, error),
     }
@@ -48,6 +49,12 @@ pub(super) async fn start_listening(shared: &Arc<Shared>) -> Result<(), StartErr
         shared.tasks.spawn(task);
     }
     Ok(())
+}
+
+fn on_listening(shared: &Arc<Shared>) {
+    if !shared.is_listening.swap(true, Ordering::SeqCst) {
+        own_id::watch(shared);
+    }
 }
 
 /// Moves the listeners to this server's addresses in the active ensemble, after it has changed.
@@ -96,7 +103,7 @@ fn retry_in_background(shared: &Arc<Shared>, first_error: StartError) {
             }
         }
         tracing::info!("listening for other servers");
-        shared.is_listening.store(true, Ordering::SeqCst);
+        on_listening(&shared);
         dial_members(&shared, &shared.ensemble());
     });
 }

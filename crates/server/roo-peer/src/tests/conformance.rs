@@ -115,7 +115,7 @@ fn read_index(id: u64) -> PeerMessage {
 fn link(from: &Server, to: &Server, id: u64) -> (LinkId, LinkId) {
     from.links.open(LinkId(id), to.id);
     take!(from, PeerEvent::LinkOpened { link } if link.0 == id);
-    let accepted = take!(to, PeerEvent::LinkAccepted { link, peer } if peer == from.id => link);
+    let accepted = take!(to, PeerEvent::LinkAccepted { link, peer, .. } if peer == from.id => link);
     (LinkId(id), accepted)
 }
 

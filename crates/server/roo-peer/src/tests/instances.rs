@@ -27,3 +27,65 @@ fn an_open_stream_to_its_predecessor_does_not_keep_a_server_out() {
     one.links.notify(ServerId(2), looking(1));
     take!(new, PeerEvent::Notified { .. });
 }
+
+/// The members 1 and 2, with an address for each of `twos`.
+fn with_two_at(one: &Server, twos: &[&Server]) -> Ensemble {
+    let mut all = members(&[one, twos[0]]);
+    let two = all.members.get_mut(&ServerId(2)).unwrap();
+    two.addresses = twos.iter().map(|it| it.address.clone()).collect();
+    all
+}
+
+#[test]
+fn a_twin_waits_and_never_replaces_the_original() {
+    let [one, two] = pair(parameters(1), parameters(2));
+    reachable(&one, 2);
+    two.links.set_state(true, true);
+    let twin = start(parameters(2));
+    one.links.set_ensemble(&with_two_at(&one, &[&twin, &two]));
+    twin.set_peers(&[(1, one.port())]);
+    refusal(&twin, RefusalReason::IdInUse, "this server waits");
+    assert_eq!(count!(twin, PeerEvent::Reachable { .. }), 0);
+
+    // Each new stream reaches the original, although the twin has the first address.
+    for round in 1..=5 {
+        one.links.redial(ServerId(2));
+        reachable(&one, 2);
+        one.links.notify(ServerId(2), looking(round));
+        next!(two, PeerEvent::Notified { notification, .. } if notification.round == round);
+    }
+    two.links.shutdown();
+    one.links.open(LinkId(2), ServerId(2));
+    closed(&one, LinkId(2));
+    assert_eq!(
+        count!(
+            twin,
+            PeerEvent::Notified { .. } | PeerEvent::LinkAccepted { .. }
+        ),
+        0
+    );
+}
+
+/// Opens a link from `caller` to `leader`, and asks whether `listed` vouches for it.
+fn is_vouched(leader: &Server, caller: &Server, id: u64, listed: PeerAddress) -> bool {
+    caller.links.open(LinkId(id), leader.id);
+    let link = next!(leader, PeerEvent::LinkAccepted { link, has_credentials: false, .. } => link);
+    let lines = ensemble_of([(2, listed)]).members.into_values();
+    leader.links.verify(link, lines.collect());
+    next!(leader, PeerEvent::LinkVerified { is_vouched, .. } => is_vouched)
+}
+
+#[test]
+fn an_address_only_vouches_for_the_process_that_answers_there() {
+    let one = start(with_joiners(parameters(1)));
+    let (caller, other) = (dial(one.port()), start(with_joiners(parameters(2))));
+    assert!(is_vouched(&one, &caller, 2, caller.address.clone()));
+    assert!(!is_vouched(&one, &caller, 4, other.address.clone()));
+    // If nobody answers, the caller's own address counts.
+    assert!(is_vouched(
+        &one,
+        &caller,
+        6,
+        loopback(free_port().unwrap(), None)
+    ));
+}

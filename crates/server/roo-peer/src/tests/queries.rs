@@ -12,9 +12,9 @@ struct Echo;
 impl PeerEvents for Echo {
     fn deliver(&self, _: PeerEvent) {}
 
-    fn on_query(&self, from: ServerId, query: Bytes, response: oneshot::Sender<Bytes>) {
+    fn on_query(&self, from: crate::Asker, query: Bytes, response: oneshot::Sender<Bytes>) {
         if !query.is_empty() {
-            let text = format!("{} {}", from.0, String::from_utf8_lossy(&query));
+            let text = format!("{} {}", from.id.0, String::from_utf8_lossy(&query));
             response.send(text.into()).unwrap();
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roo_proto::ensemble::{Ensemble, resolvable_host};
 use roo_proto::ids::ServerId;
+use roo_zab::instances::ProcessId;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -32,6 +33,36 @@ pub(crate) struct Caller {
     pub(crate) is_logged_in: bool,
     /// Whether it has proved the shared secret.
     pub(crate) has_secret: bool,
+}
+
+impl Caller {
+    /// Whether it has presented the shared secret, a login or a certificate.
+    pub(crate) fn has_credentials(&self) -> bool {
+        let has_certificate = self.tls.as_ref().is_some_and(|tls| tls.names.is_some());
+        self.has_secret || self.is_logged_in || has_certificate
+    }
+
+    /// `None` if it needs no address to vouch for it.
+    pub(crate) fn claimant(&self, process: Option<ProcessId>) -> Option<Claimant> {
+        let from = self.from;
+        (!self.has_credentials()).then_some(Claimant { from, process })
+    }
+}
+
+/// A caller without credentials.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Claimant {
+    pub(crate) from: SocketAddr,
+    /// `None` in Apache's protocol.
+    pub(crate) process: Option<ProcessId>,
+}
+
+/// Whether a connection `from` an address comes from one of these hosts.
+pub(crate) fn is_among<'a>(from: IpAddr, hosts: impl IntoIterator<Item = &'a IpAddr>) -> bool {
+    let from = from.to_canonical();
+    // A server that connects to another one on its host may do so from any loopback address.
+    let is_same = |host: &IpAddr| *host == from || (host.is_loopback() && from.is_loopback());
+    hosts.into_iter().any(is_same)
 }
 
 /// Checks whether a caller may act as server `id`. `explain` builds the message for a refusal,
@@ -155,12 +186,6 @@ struct ResolvedHosts {
 }
 
 impl ResolvedHosts {
-    fn contains(&self, from: IpAddr) -> bool {
-        // A server that connects to another one on its host may do so from any loopback address.
-        let is_local = from.is_loopback() && self.addresses.iter().any(IpAddr::is_loopback);
-        is_local || self.addresses.contains(&from)
-    }
-
     /// Whether the lookup was for the same `hosts`, and is more recent than `max_age`.
     fn is_fresh(&self, max_age: Duration, hosts: &BTreeSet<String>) -> bool {
         self.hosts == *hosts && self.resolved_at.is_some_and(|at| at.elapsed() < max_age)
@@ -171,13 +196,12 @@ impl MemberAddresses {
     /// Whether a member's host has this address. Addresses can change, so they are resolved again
     /// for a caller that isn't known.
     async fn contains(&self, ensemble: &Ensemble, from: IpAddr, lookup_timeout: Duration) -> bool {
-        let from = from.to_canonical();
         let members = ensemble.members.values();
         let hosts = members.flat_map(|member| member.addresses.iter().map(|at| at.host.clone()));
         let hosts: BTreeSet<String> = hosts.collect();
         {
             let resolved = self.resolved.lock();
-            if resolved.is_fresh(DNS_CACHE_TTL, &hosts) && resolved.contains(from) {
+            if resolved.is_fresh(DNS_CACHE_TTL, &hosts) && is_among(from, &resolved.addresses) {
                 return true;
             }
         }
@@ -190,7 +214,7 @@ impl MemberAddresses {
                 resolved_at: Some(Instant::now()),
             };
         }
-        self.resolved.lock().contains(from)
+        is_among(from, &self.resolved.lock().addresses)
     }
 }
 

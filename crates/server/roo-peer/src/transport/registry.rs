@@ -10,12 +10,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
 use roo_replica::peer_message::PeerMessage;
+use roo_zab::instances::ProcessId;
 use roo_zab::message::LinkId;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::instances::InstanceId;
+use super::admission::Claimant;
 use super::message_size;
 use super::queue::{BulkError, PushError, SendQueue};
 use crate::events::{LinkGone, PeerEvent, PeerEvents, Permit};
@@ -30,7 +31,7 @@ pub(crate) enum Channel {
 }
 
 /// Pairs the two connections of an accepted link: the dialling process, and its id for the link.
-pub(crate) type PairingKey = (InstanceId, LinkId);
+pub(crate) type PairingKey = (ProcessId, LinkId);
 
 /// What a keep-alive takes of the receive budget, in bytes.
 const KEEP_ALIVE_BYTES: usize = 128;
@@ -39,6 +40,10 @@ const KEEP_ALIVE_BYTES: usize = 128;
 pub(crate) struct Link {
     pub(crate) id: LinkId,
     pub(crate) peer: ServerId,
+    /// Set for an accepted link whose caller has no credentials.
+    pub(crate) claimant: Option<Claimant>,
+    /// Whether a listed address has vouched for `claimant`.
+    is_vouched: AtomicBool,
     /// The messages to send, for each [`Channel`].
     queues: [SendQueue; 2],
     /// Whether heartbeats have their own connection.
@@ -116,7 +121,12 @@ impl LinkEnd {
 }
 
 impl Link {
-    fn new(id: LinkId, peer: ServerId, parameters: &Parameters) -> Self {
+    fn new(
+        id: LinkId,
+        peer: ServerId,
+        claimant: Option<Claimant>,
+        parameters: &Parameters,
+    ) -> Self {
         let receive_bytes = parameters
             .receive_bytes
             .clamp(1, u32::MAX as usize)
@@ -124,6 +134,8 @@ impl Link {
         Self {
             id,
             peer,
+            claimant,
+            is_vouched: AtomicBool::new(false),
             queues: [(); 2]
                 .map(|()| SendQueue::new(parameters.send_queue_bytes, parameters.bulk_bytes)),
             separates_heartbeats: AtomicBool::new(false),
@@ -213,7 +225,7 @@ impl Registry {
             id.0.is_multiple_of(2),
             "dialled links have even ids: {id:?}"
         );
-        let link = Arc::new(Link::new(id, peer, parameters));
+        let link = Arc::new(Link::new(id, peer, None, parameters));
         let old = self.links.lock().insert(id, Arc::clone(&link));
         assert!(old.is_none(), "the id of a link is used twice: {id:?}");
         link
@@ -234,13 +246,38 @@ impl Registry {
         }
     }
 
-    pub(crate) fn register_accepted(&self, peer: ServerId, parameters: &Parameters) -> Arc<Link> {
+    pub(crate) fn register_accepted(
+        &self,
+        peer: ServerId,
+        claimant: Option<Claimant>,
+        parameters: &Parameters,
+    ) -> Arc<Link> {
         let id = LinkId(self.next_accepted_id.fetch_add(2, Ordering::Relaxed));
-        let link = Arc::new(Link::new(id, peer, parameters));
+        let link = Arc::new(Link::new(id, peer, claimant, parameters));
         self.links.lock().insert(id, Arc::clone(&link));
-        self.events
-            .deliver(PeerEvent::LinkAccepted { link: id, peer });
+        self.events.deliver(PeerEvent::LinkAccepted {
+            link: id,
+            peer,
+            has_credentials: claimant.is_none(),
+        });
         link
+    }
+
+    pub(crate) fn report_verified(&self, link: &Link, is_vouched: bool) {
+        link.is_vouched.store(is_vouched, Ordering::Release);
+        if link.is_registered.load(Ordering::Acquire) {
+            let link = link.id;
+            self.events
+                .deliver(PeerEvent::LinkVerified { link, is_vouched });
+        }
+    }
+
+    /// Whether an address has vouched for a process on a link that is still open.
+    pub(crate) fn has_vouched_link(&self, peer: ServerId, process: ProcessId) -> bool {
+        self.links.lock().values().any(|link| {
+            let is_same = link.claimant.is_some_and(|it| it.process == Some(process));
+            link.peer == peer && is_same && link.is_vouched.load(Ordering::Acquire)
+        })
     }
 
     /// Lets the heartbeat connection with this key join an accepted link.
@@ -324,11 +361,6 @@ impl Registry {
         }
     }
 
-    /// The peer of a link.
-    pub(crate) fn peer(&self, id: LinkId) -> Option<ServerId> {
-        self.link(id).map(|link| link.peer)
-    }
-
     /// The leader that this server follows: the peer of the newest open link that it has dialled.
     pub(crate) fn followed_leader(&self) -> Option<ServerId> {
         let links = self.links.lock();
@@ -336,7 +368,7 @@ impl Registry {
         dialled.max_by_key(|link| link.id.0).map(|link| link.peer)
     }
 
-    fn link(&self, id: LinkId) -> Option<Arc<Link>> {
+    pub(crate) fn link(&self, id: LinkId) -> Option<Arc<Link>> {
         self.links.lock().get(&id).map(Arc::clone)
     }
 

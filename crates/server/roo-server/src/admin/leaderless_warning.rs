@@ -47,6 +47,10 @@ impl LeaderlessWarning {
         if now.millis_since(since) < limits::LEADERLESS_MS {
             return;
         }
+        // The links have logged the real reason.
+        if shared.ensemble.peers.lock().is_kept_waiting(me, now) {
+            return;
+        }
         let waiting = admin
             .metrics
             .zab()

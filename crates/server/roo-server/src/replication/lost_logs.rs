@@ -67,7 +67,7 @@ pub(crate) fn give_up_if_safe(
     let links = member::start_links(
         config,
         member,
-        startup.cluster_id(),
+        (startup.cluster_id(), false),
         trust,
         logins,
         Arc::<PeerKinds>::clone(&kinds),

@@ -4,7 +4,6 @@
 //! The *active* ensemble is the one whose quorums count. The *configured* ensemble is the list of
 //! servers in zoo.cfg, which may differ from it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -16,7 +15,6 @@ use roo_peer::secret::SecretConfig;
 use roo_peer::{ClientPortNumbers, Joiners, Parameters, PeerEvents, PeerLinks, PeerTls};
 use roo_persistence::membership::with_configured_servers;
 use roo_proto::ensemble::{Ensemble, fingerprint};
-use roo_proto::ids::ServerId;
 use roo_proto::recovery::ClusterId;
 use roo_proto::settings::Listen;
 use roo_replica::{Config as ReplicaConfig, LocalSessions};
@@ -124,23 +122,19 @@ impl Peers {
     /// Connects this server to the members of an ensemble and to the servers listed in its
     /// configuration.
     pub fn connect(&self, ensemble: &Ensemble) {
-        self.connect_with_non_members(ensemble, BTreeSet::new());
+        self.links
+            .set_ensemble(&with_configured_servers(self.configured.as_ref(), ensemble));
     }
 
     /// Connects to the members of `ensemble`, which is only known from votes. Servers that are
     /// neither in the `active` ensemble nor in the configured one are treated as non-members.
     pub fn connect_unconfirmed(&self, ensemble: &Ensemble, active: &Ensemble) {
-        let trusted = with_configured_servers(self.configured.as_ref(), active);
-        let ids = ensemble.members.keys().copied();
-        let non_members = ids.filter(|id| !trusted.members.contains_key(id));
-        let servers = with_pending_servers(self.pending_list.as_ref(), ensemble);
-        self.connect_with_non_members(&servers, non_members.collect());
-    }
-
-    fn connect_with_non_members(&self, ensemble: &Ensemble, non_members: BTreeSet<ServerId>) {
-        let servers = with_configured_servers(self.configured.as_ref(), ensemble);
-        self.links.set_unconfirmed_members(non_members);
-        self.links.set_ensemble(&servers);
+        let with_listed = |ensemble| {
+            let servers = with_pending_servers(self.pending_list.as_ref(), ensemble);
+            with_configured_servers(self.configured.as_ref(), &servers)
+        };
+        self.links
+            .set_unconfirmed_ensemble(&with_listed(ensemble), &with_listed(active));
     }
 }
 
@@ -170,7 +164,8 @@ pub fn connect(
     let (logins, keytab) = peer_logins::start(&member.login, &config.auth, audit_log, sasl)?;
     let events = Arc::<PeerInbox>::clone(&inbox);
     let tracker = &shared.ensemble.cluster_id;
-    let links = start_links(config, member, tracker.own(), trust, logins, events)?;
+    let own = (tracker.own(), shared.health.lock().recovering.is_none());
+    let links = start_links(config, member, own, trust, logins, events)?;
     let links = Arc::new(links);
     shared.ensemble.links.get_or_init(|| Arc::downgrade(&links));
     let announcer = Arc::clone(&links);
@@ -189,13 +184,14 @@ pub fn connect(
 pub(super) fn start_links(
     config: &ServerConfig,
     member: &EnsembleConfig,
-    cluster_id: ClusterId,
+    (cluster_id, is_intact): (ClusterId, bool),
     trust: Option<SecretConfig>,
     logins: Option<Logins>,
     events: Arc<dyn PeerEvents>,
 ) -> Result<PeerLinks, StartError> {
     let mut parameters = parameters(config, member);
     parameters.cluster_id = Some(cluster_id);
+    parameters.is_intact = is_intact;
     parameters.shared_secret = trust;
     parameters.logins = logins;
     let servers = with_configured_servers(member.configured.as_ref(), &member.ensemble);
@@ -242,11 +238,12 @@ fn parameters(config: &ServerConfig, member: &EnsembleConfig) -> Parameters {
         .max(config.jute_max_buffer.saturating_mul(2));
     let timeout_ms = member.init_limit.saturating_mul(config.tick_time_ms);
     parameters.bulk_timeout = Duration::from_millis(timeout_ms);
+    parameters.replacement_delay = Duration::from_millis(timeout_ms);
     parameters.send_queue_bytes = config.memory.send_queue;
     parameters.receive_bytes = config.memory.receive_queue;
     parameters.allows_apache = member.apache;
     parameters.observer_master_port = member.observer_master_port;
-    // A new server follows the leader before it becomes a member.
+    // A server that is new, or was removed, must at least learn who leads.
     parameters.joiners = Joiners::Admitted;
     parameters
 }

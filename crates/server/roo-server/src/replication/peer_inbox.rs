@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roo_base::fatal::fatal_with;
-use roo_peer::{ClientPortNumbers, ClusterId, PeerEvent, PeerEvents};
+use roo_peer::{Asker, ClientPortNumbers, ClusterId, PeerEvent, PeerEvents, RefusalReason};
 use roo_proto::ids::ServerId;
 use roo_replica::event::Event;
 use roo_replica::peer_message::PeerMessage;
@@ -118,6 +118,32 @@ impl PeerInbox {
             .set_reachable(peer, reachable, now);
     }
 
+    fn on_accepted(&self, link: LinkId, peer: ServerId, has_credentials: bool) -> roo_zab::Event {
+        self.shared.ensemble.peers.lock().add_link(link, peer);
+        match has_credentials {
+            true => roo_zab::Event::LinkAccepted { link, peer },
+            false => roo_zab::Event::LinkClaimed { link, peer },
+        }
+    }
+
+    fn on_verified(&self, link: LinkId, is_vouched: bool) -> roo_zab::Event {
+        if is_vouched {
+            self.shared.ensemble.peers.lock().end_wait(link);
+        }
+        roo_zab::Event::LinkVerified { link, is_vouched }
+    }
+
+    fn record_refusal(&self, peer: Option<ServerId>, reason: RefusalReason, text: String) {
+        let at = self.shared.clock.now();
+        let peers = &self.shared.ensemble.peers;
+        if !peers
+            .lock()
+            .record_refusal(peer, Refusal { reason, text, at })
+        {
+            Counters::inc(&self.shared.stats.counters.refused_peers);
+        }
+    }
+
     /// Converts an event for the replica; `None` if it isn't for the replica.
     fn to_input(&self, event: PeerEvent) -> Option<Input> {
         let (event, permit) = match event {
@@ -162,12 +188,16 @@ impl PeerInbox {
                 self.set_reachable(peer, false);
                 (Event::Zab(roo_zab::Event::Unreachable { peer }), None)
             }
-            PeerEvent::LinkAccepted { link, peer } => {
-                self.shared.ensemble.peers.lock().add_link(link, peer);
-                (
-                    Event::Zab(roo_zab::Event::LinkAccepted { link, peer }),
-                    None,
-                )
+            PeerEvent::LinkAccepted {
+                link,
+                peer,
+                has_credentials,
+            } => (
+                Event::Zab(self.on_accepted(link, peer, has_credentials)),
+                None,
+            ),
+            PeerEvent::LinkVerified { link, is_vouched } => {
+                (Event::Zab(self.on_verified(link, is_vouched)), None)
             }
             PeerEvent::LinkOpened { link } => {
                 self.slices.open(link);
@@ -181,12 +211,7 @@ impl PeerInbox {
             PeerEvent::ListenFailed { error } => fatal_with(PEER_PORT_EXIT, &error.to_string()),
             // The transport has already logged the refusal.
             PeerEvent::Refused { peer, reason, text } => {
-                let at = self.shared.clock.now();
-                let refusal = Refusal { reason, text, at };
-                let peers = &self.shared.ensemble.peers;
-                if !peers.lock().record_refusal(peer, refusal) {
-                    Counters::inc(&self.shared.stats.counters.refused_peers);
-                }
+                self.record_refusal(peer, reason, text);
                 (Event::Zab(roo_zab::Event::Refused { peer: peer? }), None)
             }
         };
@@ -240,7 +265,7 @@ impl PeerEvents for PeerInbox {
         peers.lock().set_client_ports(peer, ports);
     }
 
-    fn on_query(&self, peer: ServerId, query: Bytes, response: oneshot::Sender<Bytes>) {
+    fn on_query(&self, asker: Asker, query: Bytes, response: oneshot::Sender<Bytes>) {
         let shared = Arc::clone(&self.shared);
         let running = Arc::clone(&self.running_queries);
         if running.fetch_add(1, Ordering::Relaxed) >= MAX_CONCURRENT_QUERIES {
@@ -250,7 +275,12 @@ impl PeerEvents for PeerInbox {
         }
         // Don't block the links' async threads, on which replication depends.
         spawn_blocking(move || {
-            let answer = if salvage::Source::accepts(&query) {
+            let peer = asker.id;
+            // With `reconfigEnabled`, anybody may follow the leader, and then needs the session keys.
+            let answer = if !asker.is_proven && !shared.config.lock().reconfig_enabled {
+                // These reveal no data, and the order to recover is fetched from the asker's address.
+                forced_recovery::respond(&shared, peer, &query)
+            } else if salvage::Source::accepts(&query) {
                 salvage_thread::answer(&shared, peer, &query)
             } else if query == super::key_exchange::QUERY {
                 Some(super::key_exchange::respond(&shared))
@@ -342,7 +372,14 @@ mod tests {
         let ask = || {
             let _context = runtime.enter();
             let (sender, response) = oneshot::channel();
-            inbox.on_query(ServerId(2), query.clone(), sender);
+            inbox.on_query(
+                Asker {
+                    id: ServerId(2),
+                    is_proven: true,
+                },
+                query.clone(),
+                sender,
+            );
             response
         };
 

@@ -63,6 +63,8 @@ pub(crate) struct ReplicaLoop {
     /// When the loop started. The [`Outbox`] reads no clock, and is given the time since then.
     pub started: Instant,
     pub session_gate: super::key_exchange::SessionGate,
+    /// What the links were last told: whether this server serves, and whether it trusts its files.
+    pub announced: Option<(bool, bool)>,
 }
 
 /// Effects that are collected during an iteration of the loop, and then executed in batches.
@@ -231,6 +233,7 @@ impl ReplicaLoop {
             CommitProgress::Done
         };
         self.settle_cluster_id();
+        self.announce_state();
         self.report_mismatch();
         self.report_lag();
         for input in pending.after_commit.drain(..) {
@@ -329,6 +332,22 @@ impl ReplicaLoop {
             && view.cluster_id.try_mark_settled(zab)
         {
             view.save_cluster_id_in_background();
+        }
+    }
+
+    fn announce_state(&mut self) {
+        let (Some(peers), Some(zab)) = (&self.peers, self.replica.zab()) else {
+            return;
+        };
+        let state = (
+            zab.role() != roo_zab::Role::Looking,
+            zab.recovering().is_none(),
+        );
+        if self.announced.replace(state) != Some(state) {
+            peers.links.set_state(state.0, state.1);
+            if let Some(link) = zab.leader_link() {
+                self.shared.ensemble.peers.lock().end_wait(link);
+            }
         }
     }
 
@@ -500,6 +519,7 @@ impl ReplicaLoop {
         match effect {
             LinkEffect::Notify { to, notification } => links.notify(to, notification),
             LinkEffect::AwaitSpace { link } => links.await_space(link),
+            LinkEffect::Verify { link, lines } => links.verify(link, lines),
             LinkEffect::Redial { peer } => {
                 let now = self.shared.clock.now();
                 self.shared

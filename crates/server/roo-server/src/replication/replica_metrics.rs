@@ -244,6 +244,10 @@ impl ReplicaMetrics {
         ) {
             return;
         }
+        // The links log that, with the caller's address.
+        if let CloseReason::Unproven(_) = why {
+            return Counters::inc(&self.stats.counters.unproven_peers);
+        }
         if why == CloseReason::TooManyRequests {
             Counters::inc(&self.stats.counters.learner_request);
             tracing::warn!(

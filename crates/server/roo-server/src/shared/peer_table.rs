@@ -98,11 +98,31 @@ impl PeerTable {
         self.peers.values_mut().for_each(|it| it.refusal = None);
     }
 
+    /// Notes that the learner of a link no longer waits to be listed.
+    pub fn end_wait(&mut self, link: LinkId) {
+        if let Some(info) = self.peer(link).and_then(|id| self.peers.get_mut(&Some(id))) {
+            info.refusal
+                .take_if(|it| it.reason == RefusalReason::Unproven);
+        }
+    }
+
     /// Whether a peer refuses this server because its id belongs to another process.
     pub fn is_own_id_in_use(&mut self, now: Time) -> bool {
         self.expire_refusals(now);
         let mut refusals = self.peers.values().filter_map(|it| it.refusal.as_ref());
         refusals.any(|it| it.reason == RefusalReason::IdInUse)
+    }
+
+    /// Whether this server, `me`, waits because it isn't listed, or because it's a twin. Only a leader
+    /// keeps others waiting, so call this while there is none.
+    pub fn is_kept_waiting(&mut self, me: ServerId, now: Time) -> bool {
+        self.expire_refusals(now);
+        self.iter().any(
+            |(id, info)| match info.refusal.as_ref().map(|it| it.reason) {
+                Some(RefusalReason::IdInUse) => id == Some(me),
+                reason => reason == Some(RefusalReason::Unproven),
+            },
+        )
     }
 
     pub fn add_link(&mut self, link: LinkId, peer: ServerId) {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
+use roo_peer::{Asker, Parameters, PeerEvent, PeerEvents, PeerLinks};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_proto::op_code;
@@ -75,9 +75,12 @@ impl Hosts {
 #[test]
 fn a_new_server_finds_a_leader_that_its_list_lacks() {
     let hosts = Hosts::new();
-    let old: Vec<_> = (1..=3).map(|id| hosts.start(id, &[1, 2, 3])).collect();
+    let mut old: Vec<_> = (1..=3).map(|id| hosts.start(id, &[1, 2, 3])).collect();
     (1..=3).for_each(|id| hosts.await_leader(id));
     let follower = (1..=3).find(|id| !hosts.leads(*id)).unwrap();
+    // One member must list the new server.
+    old.remove(follower - 1).stop();
+    old.push(hosts.start(follower, &[1, 2, 3, 4]));
     let new = hosts.start(4, &[follower, 4]);
     hosts.await_leader(4);
     new.stop();
@@ -140,7 +143,7 @@ struct FakePeer(OnceLock<String>);
 impl PeerEvents for FakePeer {
     fn deliver(&self, _: PeerEvent) {}
 
-    fn on_query(&self, _: ServerId, _: Bytes, response: oneshot::Sender<Bytes>) {
+    fn on_query(&self, _: Asker, _: Bytes, response: oneshot::Sender<Bytes>) {
         let _ = response.send(self.0.get().cloned().unwrap_or_default().into());
     }
 }

@@ -1,5 +1,6 @@
 //! Health rules for servers that are down, have no leader, or can't connect to each other.
 
+use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
 use roo_units::message::{Message, servers};
 use roo_units::{duration, message};
@@ -328,7 +329,37 @@ pub(super) fn joining(view: &View<'_>) -> Vec<Finding> {
             )
         }
     };
-    joining_learners(view.leader).map(describe).collect()
+    let joining = joining_learners(view.leader).map(describe);
+    joining.chain(unlisted_learners(view)).collect()
+}
+
+/// Names the other servers that get all data although they aren't members.
+fn unlisted_learners<'a>(view: &'a View<'_>) -> impl Iterator<Item = Finding> + 'a {
+    let learners = view
+        .leader
+        .and_then(|it| it.probed()?.ensemble_status()?.learners.as_ref());
+    let is_unlisted = |learner: &&Learner| {
+        let is_member = |it: &Ensemble| it.members.contains_key(&ServerId(learner.id));
+        !learner.is_joining && view.ensemble.is_some_and(|it| !is_member(it))
+    };
+    learners.into_iter().flatten().filter(is_unlisted).map(|learner| {
+        note(
+            message!(
+                "not_member.unlisted",
+                "server {server} gets all data from the leader, but isn't a member",
+                server = learner.id
+            ),
+            message!(
+                "not_member.unlisted_why",
+                "without a shared secret or TLS, that only lasts while reconfigEnabled=true or a member \
+                 runs Apache ZooKeeper"
+            ),
+            message!(
+                "not_member.unlisted_advice",
+                "add it with `roo member add`, or stop it"
+            ),
+        )
+    })
 }
 
 fn removed_note(name: &str) -> Finding {
@@ -377,10 +408,18 @@ pub(super) fn not_member(
 pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
     let refusal = peer.refusal.as_ref()?;
     let (servers, error) = (servers(&[name]), &refusal.text);
+    if refusal.reason == "Unproven" {
+        return Some(warning(
+            message!("peer_refused.other", "{servers}: {error}", servers, error),
+            message!("not_member.why", "it doesn't count towards a quorum"),
+            message!("follow_steps", "follow the steps above"),
+        ));
+    }
+    let is_about_id = matches!(&*refusal.reason, "SameId" | "IdInUse");
     let problem = match peer.id {
         // Don't claim that the peer can't connect: if two servers use its id, the real one may be
         // connected.
-        _ if refusal.reason == "SameId" || peer.is_reachable == Some(true) => {
+        _ if is_about_id || peer.is_reachable == Some(true) => {
             message!("peer_refused.other", "{servers}: {error}", servers, error)
         }
         Some(id) => message!(

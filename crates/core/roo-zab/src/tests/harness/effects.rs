@@ -78,8 +78,8 @@ impl World {
                 .proposals()
                 .for_each(|it| self.store(id, sequence, Op::Append(it))),
             Effect::File(effect) => self.store(id, sequence, Op::File(effect)),
-            // Simulated links don't need addresses.
-            Effect::Link(LinkEffect::Connect { .. }) => {}
+            // Simulated links don't need addresses. A test that claims a link also verifies it.
+            Effect::Link(LinkEffect::Connect { .. } | LinkEffect::Verify { .. }) => {}
         }
     }
 

@@ -41,15 +41,18 @@ pub(in crate::admin) fn change(context: &mut Context, call: &Call) -> Result<Rep
             zab.ensemble().dynamic_file_text(),
         ))
     });
-    let progress = match planned.flatten() {
+    let planned = planned.flatten();
+    // A new server only gets the data while the leader hears that the command is waiting for it.
+    if let Some((MemberStep::Propose(_) | MemberStep::AwaitConnection | MemberStep::AwaitSync, _)) =
+        planned
+    {
+        admin.shared.inbox.push(Input::Event(event));
+    }
+    let progress = match planned {
         Some((MemberStep::Refuse(why), _)) => {
             return Err(format!("cannot change the members: {why}"));
         }
-        Some((MemberStep::Propose(_), _)) => {
-            admin.shared.inbox.push(Input::Event(event));
-            MemberProgress::Retry
-        }
-        Some((MemberStep::Retry, _)) | None => MemberProgress::Retry,
+        Some((MemberStep::Propose(_) | MemberStep::Retry, _)) | None => MemberProgress::Retry,
         Some((MemberStep::NotLeader, _)) => MemberProgress::NotLeader,
         Some((MemberStep::AwaitConnection, _)) => MemberProgress::Connecting,
         Some((MemberStep::AwaitSync, _)) => MemberProgress::Syncing,
