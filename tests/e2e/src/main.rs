@@ -3,6 +3,7 @@
 //! `cargo xtask e2e` runs them.
 #![allow(clippy::print_stdout)] // The tests print their reports.
 
+mod admission;
 mod ageing;
 mod api;
 mod backup;
@@ -59,6 +60,8 @@ use roo_testkit::servers::recent_logs;
 #[derive(Debug, Parser)]
 #[command(name = "e2e")]
 enum Command {
+    /// Start strays and twins beside an ensemble, on hosts of their own, and check who gets its data.
+    Admission(admission::AdmissionArgs),
     /// Let a secure ensemble live for ten years with a moved clock, and check that nothing grows.
     Ageing(ageing::AgeingArgs),
     /// Generate a client from the description of the HTTP API, and use it.
@@ -143,6 +146,7 @@ enum Command {
 
 fn run() -> Result<()> {
     match Command::parse() {
+        Command::Admission(arguments) => admission::run(&arguments),
         Command::Ageing(arguments) => ageing::run(&arguments),
         Command::Api(arguments) => api::run(arguments),
         Command::Backup(arguments) => backup::run(&arguments),

@@ -206,6 +206,7 @@ pub(super) static STEPS: &[Step] = &[
         &JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT, &OPENSSL, &CURL,
     ]),
     step("clients", &[], clients).uses(&[&JAVA, &MAVEN, &PYTHON, &GO, &NODE, &C_CLIENT]),
+    step("admission", &[&IPROUTE], |_| e2e("admission", &[])),
     step("hosts", HOSTS, |_| {
         e2e("hosts", &["--without", "Curator,Kafka"])
     }),
