@@ -8,7 +8,7 @@ use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use crate::error_code::ErrorCode;
-use crate::jute::{DecodeError, Reader};
+use crate::jute::{DecodeError, Reader, put_i64};
 use crate::keeper::{self, FilteredList, KeeperOp};
 use crate::op_code;
 use crate::pages::PageRequest;
@@ -80,6 +80,36 @@ pub struct Create<'a> {
     pub flags: i32,
     /// Time to live in ms; -1 for all but createTTL.
     pub ttl: i64,
+}
+
+/// When a node was created. With it, a setACL fails unless the path still leads to that node.
+///
+/// This is RooKeeper's extension, because a multi can't set an ACL. It follows the request's record,
+/// where Apache's servers and older versions ignore it, so any leader can be sent such a request.
+// Compat: C-390 in differences.md: Apache ZooKeeper ignores all bytes after the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Creation {
+    /// The node's `czxid`.
+    pub zxid: i64,
+    /// The node's `ctime`.
+    pub time: i64,
+}
+
+impl Creation {
+    /// Tells the extension from other bytes after the record, which mean nothing.
+    const MARK: i64 = i64::from_be_bytes(*b"roo-node");
+
+    fn decode(r: &mut Reader<'_>) -> Option<Self> {
+        r.i64().ok().filter(|it| *it == Self::MARK)?;
+        let (zxid, time) = (r.i64().ok()?, r.i64().ok()?);
+        Some(Self { zxid, time })
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        for number in [Self::MARK, self.zxid, self.time] {
+            put_i64(out, number);
+        }
+    }
 }
 
 /// One operation of a multi.
@@ -177,6 +207,7 @@ pub enum Request<'a> {
         path: NullableStr<'a>,
         acl: Option<Vec<RequestAcl<'a>>>,
         version: i32,
+        created: Option<Creation>,
     },
     Multi(Vec<MultiOp<'a>>),
     Reconfig(Reconfig<'a>),
@@ -320,6 +351,7 @@ pub fn decode(op: i32, body: &[u8], max_length: usize) -> RequestResult<Request<
             path: r.string()?,
             acl: acl_list(&mut r)?,
             version: r.i32()?,
+            created: Creation::decode(&mut r),
         },
         op_code::MULTI => Request::Multi(multi(op, &mut r)?),
         op_code::MULTI_READ => Request::MultiRead(multi_read(&mut r)?),

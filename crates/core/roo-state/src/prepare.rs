@@ -16,7 +16,7 @@ use roo_proto::ids::SessionId;
 use roo_proto::keeper::Mark;
 use roo_proto::op_code;
 use roo_proto::path;
-use roo_proto::request::{Create, MultiOp, NullableStr, Request, RequestAcl};
+use roo_proto::request::{Create, Creation, MultiOp, NullableStr, Request, RequestAcl};
 use roo_proto::stat::{StatPersisted, version_after};
 use roo_proto::txn::{CreateTxn, DIGEST_VERSION, NEXT_CVERSION, Txn, TxnDigest, TxnHeader};
 
@@ -126,8 +126,13 @@ fn check(p: &mut Preparer<'_>, request: &Request<'_>) -> CheckResult<Txn> {
             version,
         } => require_path(path, ErrorCode::BAD_ARGUMENTS)
             .and_then(|path| p.set_data(path, *data, *version)),
-        Request::SetAcl { path, acl, version } => require_path(path, ErrorCode::BAD_ARGUMENTS)
-            .and_then(|path| p.set_acl(path, acl.as_deref(), *version)),
+        Request::SetAcl {
+            path,
+            acl,
+            version,
+            created,
+        } => require_path(path, ErrorCode::BAD_ARGUMENTS)
+            .and_then(|path| p.set_acl(path, acl.as_deref(), *version, *created)),
         Request::Multi(ops) => p.multi(ops),
         Request::Reconfig(_) if !p.rules.reconfig_enabled => Err(ErrorCode::RECONFIG_DISABLED),
         Request::CloseSession => Ok(p.close_session()),
@@ -565,11 +570,15 @@ impl Preparer<'_> {
         path: &str,
         requested: Option<&[RequestAcl<'_>]>,
         version: i32,
+        created: Option<Creation>,
     ) -> CheckResult<Txn> {
         validate(path)?;
         let acl = self.resolve_acl(requested)?;
         let mut node = self.node(path)?;
         self.check_permission(&node, PERM_ADMIN)?;
+        if created.is_some_and(|it| (it.zxid, it.time) != (node.stat.czxid, node.stat.ctime)) {
+            return Err(ErrorCode::BAD_VERSION);
+        }
         let version = next_version(node.stat.aversion, version)?;
         self.reserve_acl(path, &acl)?;
         node.stat.aversion = version;

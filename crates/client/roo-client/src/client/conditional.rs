@@ -5,7 +5,7 @@ use roo_proto::acl::Acl;
 use roo_proto::error_code::ErrorCode;
 use roo_proto::keeper::KeeperOp;
 use roo_proto::reply::decode::{self, MultiResult};
-use roo_proto::request::{MultiOp, Request};
+use roo_proto::request::{Creation, MultiOp, Request};
 use roo_proto::stat::Stat;
 
 use super::{CallInfo, Client};
@@ -75,16 +75,31 @@ impl Client {
         }
     }
 
-    /// Sets a node's ACL if it still has this revision. A multi can't set an ACL, so the revision
-    /// is checked first, and the change itself only checks the ACL's version.
+    /// Sets a node's ACL if it still has this revision.
+    ///
+    /// The check and the change are atomic if RooKeeper 0.7 or later leads, and the server is
+    /// RooKeeper's. Otherwise a separate request checks the revision first, and the change itself
+    /// only checks the ACL's version.
     ///
     /// # Errors
     /// Like [`Client::set_acl`], with `BadVersion` if the revision doesn't match.
     pub async fn set_acl_if(&self, path: &str, acl: &[Acl], revision: Revision) -> Result<Stat> {
         let (call_info, _) = self.prepare_call("set_acl", path)?;
+        // An older leader ignores the condition, and the client can't tell.
         self.check_revision(call_info, revision, Revision::of_acl)
             .await?;
-        self.set_acl(path, acl, revision.version).await
+        let Revision {
+            zxid,
+            time,
+            version,
+        } = revision;
+        let created = Some(Creation { zxid, time });
+        match self.send_acl(path, acl, version.into(), created).await {
+            Err(error) if *error.kind() == ErrorKind::Unimplemented => {
+                self.set_acl(path, acl, version).await
+            }
+            changed => changed,
+        }
     }
 
     /// Checks the revision and makes the change in one multi. Returns the node's new stat, if any.

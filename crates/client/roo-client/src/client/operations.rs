@@ -7,7 +7,7 @@ use roo_proto::acl::{self, Acl, Id};
 use roo_proto::jute::{self, Reader};
 use roo_proto::path;
 use roo_proto::reply::decode;
-use roo_proto::request::Request;
+use roo_proto::request::{Creation, Request};
 use roo_proto::stat::Stat;
 
 use super::{CallInfo, Client};
@@ -331,11 +331,22 @@ impl Client {
         acl: &[Acl],
         version: impl Into<Version>,
     ) -> Result<Stat> {
+        self.send_acl(path, acl, version.into(), None).await
+    }
+
+    pub(super) async fn send_acl(
+        &self,
+        path: &str,
+        acl: &[Acl],
+        version: Version,
+        created: Option<Creation>,
+    ) -> Result<Stat> {
         let (call_info, server_path) = self.prepare_call("set_acl", path)?;
         let request = Request::SetAcl {
             path: Some(server_path),
             acl: Some(multi::acl(acl)),
-            version: version.into().wire(),
+            version: version.wire(),
+            created,
         };
         let reply = self.call(call_info, OnLoss::Fail, &request).await?;
         decode_stat(&reply).map_err(|error| self.decode_error(call_info, error))

@@ -10,7 +10,7 @@ use roo_proto::error_code::ErrorCode;
 use roo_proto::feed;
 use roo_proto::op_code;
 use roo_proto::pages;
-use roo_proto::request::{Request, RequestHeader};
+use roo_proto::request::{Request, RequestHeader, decode};
 
 use super::requests::{complete, frame};
 use super::sent::{RequestKind, Sent};
@@ -79,6 +79,13 @@ fn group_of(call: &Call) -> Option<Group> {
         // The only extension that this client puts into an ordinary multi is a check at its start.
         op_code::MULTI if body.starts_with(&op_code::CHECK_STAT.to_be_bytes()) => {
             Some(Group::Keeper)
+        }
+        // Other services may take bytes after the record for the next request.
+        op_code::SET_ACL => {
+            let Ok(Request::SetAcl { created, .. }) = decode(header.op, body, body.len()) else {
+                return None;
+            };
+            created.map(|_| Group::RooKeeper)
         }
         op => op_code::is_keeper_extension(op).then_some(Group::Keeper),
     }

@@ -10,6 +10,7 @@ use roo_client::{
 };
 use roo_proto::op_code;
 use roo_testkit::proxy::{Fault, Proxy};
+use roo_testkit::session::Session;
 
 use crate::read_only::FakeServer;
 use crate::support::{Server, connect, create, put, setup};
@@ -589,4 +590,29 @@ fn revisions_and_positions_are_parsed_from_their_text() {
     assert_eq!(position.parse::<Position>().unwrap().to_string(), position);
     assert!(position.parse::<Revision>().is_err());
     assert!(revision.parse::<Position>().is_err());
+}
+
+#[tokio::test]
+async fn a_conditional_change_of_an_acl_misses_a_node_that_is_recreated_after_the_check() {
+    let server = Server::start();
+    let proxy = Proxy::start_for_clients(server.address).unwrap();
+    let client = connect(&proxy.address.to_string(), Options::default()).await;
+    let created = create(&client, "/a", NodeKind::Persistent).await;
+    let mut other = Some(Session::open_soon(server.address).unwrap());
+    proxy.inject_by(move |op| {
+        let mut other = other.take_if(|_| op == op_code::SET_ACL)?;
+        let delete = roo_testkit::wire::delete("/a");
+        other.call_ok("delete", op_code::DELETE, &delete).unwrap();
+        other.create("/a", b"").unwrap();
+        None
+    });
+    let change = async |stat| {
+        let revision = Revision::of_acl(&stat);
+        client.set_acl_if("/a", &acls::read_only(), revision).await
+    };
+    let refused = change(created.stat).await.unwrap_err();
+    assert_eq!(*refused.kind(), ErrorKind::BadVersion);
+    let (acl, stat) = client.acl("/a").await.unwrap();
+    assert_eq!(acl, acls::open());
+    assert_eq!(change(stat).await.unwrap().aversion, 1);
 }

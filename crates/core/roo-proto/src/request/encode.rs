@@ -69,6 +69,7 @@ impl Request<'_> {
     }
 
     /// Encodes the record that follows the header.
+    #[allow(clippy::too_many_lines)] // One arm per operation.
     pub fn encode_body(&self, out: &mut Vec<u8>) {
         match self {
             Self::Create(create) => put_create(out, create),
@@ -87,10 +88,18 @@ impl Request<'_> {
                 put_buffer(out, *data);
                 put_i32(out, *version);
             }
-            Self::SetAcl { path, acl, version } => {
+            Self::SetAcl {
+                path,
+                acl,
+                version,
+                created,
+            } => {
                 put_nullable_str(out, path);
                 put_acl(out, acl.as_deref());
                 put_i32(out, *version);
+                if let Some(created) = created {
+                    created.encode(out);
+                }
             }
             Self::Multi(ops) => put_multi(out, ops),
             Self::MultiRead(ops) => put_multi_read(out, ops),

@@ -7,6 +7,7 @@ use roo_proto::ids::Zxid;
 use super::*;
 use crate::rules::Rules;
 
+mod extensions;
 mod keeper;
 mod memory_limit;
 
@@ -211,6 +212,7 @@ fn versions_skip_the_number_that_means_any_version() {
         path: Some("/a".into()),
         acl: open_acl(),
         version: -2,
+        created: None,
     };
     assert_eq!(fixture.ask(&set_data("/a", -2)), ErrorCode::OK);
     assert_eq!(fixture.ask(&set_acl), ErrorCode::OK);
@@ -555,6 +557,7 @@ fn set_acl(path: &str, perms: i32, others: u8) -> Request<'_> {
         path: Some(path.into()),
         acl: Some((1..=others + 1).map(entry).collect()),
         version: -1,
+        created: None,
     }
 }
 

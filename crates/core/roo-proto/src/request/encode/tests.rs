@@ -123,6 +123,7 @@ fn requests(p: &Parts) -> Vec<Request<'_>> {
             path: maybe(),
             acl,
             version: p.number,
+            created: None,
         },
         multi(p),
         Request::MultiRead(
