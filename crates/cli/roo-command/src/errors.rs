@@ -97,6 +97,10 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         ErrorKind::NoAuth if error.operation() == "multi" => {
             format!("permission denied by the ACL of {path} or of its parent")
         }
+        ErrorKind::NoAuth if error.operation() == "set_quota" => format!(
+            "permission denied: to set a quota, this session must be allowed to change \
+             /zookeeper/quota and, unless enforceQuota=true, to administer (a) {path}"
+        ),
         ErrorKind::NoAuth => {
             let (permission, node) = match error.operation() {
                 "create" => ("create (c)", parent),

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use roo_client::{Client, Error, ErrorKind, NodeKind, Quota, Version};
-use roo_proto::path::is_under;
+use roo_client::{Acl, Client, CreateOptions, Error, ErrorKind, NodeKind, Quota, Version, acls};
+use roo_proto::acl::PERM_ALL;
+use roo_proto::path::{QUOTA, is_under};
 use roo_proto::quota::{self, StatsTrack};
 
 use crate::errors::node_failure;
@@ -70,28 +71,34 @@ pub async fn write(client: &Client, quotas: &Quotas) -> Result<()> {
 }
 
 /// Sets the quota of `path`, creating its quota nodes if necessary. `limits` is the text to store,
-/// such as `count=10,bytes=-1`.
+/// such as `count=10,bytes=-1`. New nodes get the ACL of `/zookeeper/quota`, or belong to this
+/// session's logins if the server hides a part of that.
 pub async fn put(client: &Client, path: &str, limits: &str) -> Result<(), Error> {
     let (limits_path, stats_path) = (quota::limits_path(path), quota::stats_path(path));
     if client.exists(&limits_path).await?.is_some() {
         client.set(&limits_path, limits, Version::Any).await?;
         return Ok(());
     }
-    let kind = NodeKind::Persistent;
+    let acl = match client.acl(QUOTA).await {
+        Ok((acl, _)) if acls::is_hidden(&acl) => vec![Acl::new(PERM_ALL, "auth", "")],
+        Err(error) if *error.kind() == ErrorKind::NoNode => acls::open(),
+        found => found?.0,
+    };
+    let options = || CreateOptions::new(NodeKind::Persistent, acl.clone());
     let slashes = limits_path.match_indices('/').skip(1);
     for parent in slashes.filter_map(|(at, _)| limits_path.get(..at)) {
         // Like zkCli, check first: even a failed create would use up a zxid.
         if client.exists(parent).await?.is_some() {
             continue;
         }
-        match client.create(parent, "", kind).await {
+        match client.create(parent, "", options()).await {
             Err(error) if *error.kind() != ErrorKind::NodeExists => return Err(error),
             _ => {}
         }
     }
-    client.create(&limits_path, limits, kind).await?;
+    client.create(&limits_path, limits, options()).await?;
     client
-        .create(&stats_path, StatsTrack::usage(0, 0).text(), kind)
+        .create(&stats_path, StatsTrack::usage(0, 0).text(), options())
         .await?;
     Ok(())
 }

@@ -2,11 +2,14 @@
 //! RooKeeper has. zkCli's `setquota` and related commands are in the crate `roo-shell`.
 
 use clap::{Args, Subcommand};
+use roo_client::internals::{needs_setting, replace_limit};
 use roo_client::{Client, ErrorKind, Quota, QuotaStatus};
 use roo_command::connect::ConnectArguments;
+use roo_command::errors::node_failure;
 use roo_command::failure::Failure;
 use roo_command::output::Output;
 use roo_command::terminal;
+use roo_proto::quota::{BYTES_HARD, COUNT_HARD, EPHEMERALS, ServiceLimits};
 use roo_status::responses::Tenants;
 use roo_units::parse_size;
 use serde_json::json;
@@ -33,7 +36,7 @@ enum Command {
     },
     /// Set limits for a subtree. Its other limits stay as they are.
     #[command(
-        after_help = "The servers only enforce quotas with enforceQuota=true. Writes above a limit \
+        after_help = "The limits apply at once, and need no enforceQuota=true. Writes above a limit \
 fail with QuotaExceeded, and reads that set too many watches with SystemError. Clients that send too many \
 requests or bytes are throttled. Each server counts requests, bytes per second and watches of its own \
 clients.
@@ -104,17 +107,18 @@ fn parse_limit<const LEAST: u64>(text: &str) -> Result<Change, String> {
 impl Limits {
     /// The quota with these changes.
     fn applied_to(&self, mut quota: Quota) -> Quota {
+        let [requests, bytes, watches] = ServiceLimits::NAMES;
         let changes = [
-            (self.nodes, &mut quota.hard_nodes),
-            (self.size, &mut quota.hard_bytes),
-            (self.ephemerals, &mut quota.ephemerals),
-            (self.requests_per_second, &mut quota.requests_per_second),
-            (self.bytes_per_second, &mut quota.bytes_per_second),
-            (self.watches, &mut quota.watches),
+            (COUNT_HARD, self.nodes),
+            (BYTES_HARD, self.size),
+            (EPHEMERALS, self.ephemerals),
+            (requests, self.requests_per_second),
+            (bytes, self.bytes_per_second),
+            (watches, self.watches),
         ];
-        for (change, limit) in changes {
-            if let Some(Change(new)) = change {
-                *limit = new;
+        for (key, change) in changes {
+            if let Some(Change(limit)) = change {
+                replace_limit(&mut quota, key, limit);
             }
         }
         quota
@@ -130,6 +134,10 @@ pub fn run(arguments: QuotaArguments, global_options: &ConnectArguments) -> Resu
             connect,
         } => connect.merge(global_options).run(async |client| {
             let quotas = client.quotas(&path).await?;
+            let limits = || quotas.iter().map(|(path, it)| (path, &it.limits));
+            if limits().any(|(_, quota)| needs_setting(quota)) {
+                warn_if_not_enforced(client, limits()).await;
+            }
             let objects: Vec<_> = quotas.iter().map(to_json).collect();
             let headers = [
                 "path",
@@ -148,8 +156,9 @@ pub fn run(arguments: QuotaArguments, global_options: &ConnectArguments) -> Resu
             connect,
         } => connect.merge(global_options).run(async |client| {
             let old = client.quota(&path).await?.unwrap_or_default().limits;
-            client.set_quota(&path, limits.applied_to(old)).await?;
-            warn_if_not_enforced(client).await;
+            let new = limits.applied_to(old);
+            client.set_quota(&path, new).await.map_err(node_failure)?;
+            warn_if_not_enforced(client, [(&path, &new)]).await;
             Ok(())
         }),
         Command::Delete { path, connect } => connect.merge(global_options).run(async |client| {
@@ -163,18 +172,31 @@ pub fn run(arguments: QuotaArguments, global_options: &ConnectArguments) -> Resu
     }
 }
 
-/// Prints a warning if the server doesn't enforce quotas. The query needs admin rights; without
-/// them, nothing is printed.
-async fn warn_if_not_enforced(client: &Client) {
+/// Warns about each quota with a limit that the server doesn't enforce. The query needs admin rights;
+/// without them, nothing is printed.
+async fn warn_if_not_enforced(
+    client: &Client,
+    quotas: impl IntoIterator<Item = (&String, &Quota)>,
+) {
     let answer = crate::administration::link::send(client, "tenant_list", &[]).await;
-    let tenants = answer.ok().map(|answer| serde_json::from_str(&answer.json));
-    if let Some(Ok(Tenants {
-        enforces_quotas: false,
-        ..
-    })) = tenants
-    {
+    let server = answer
+        .ok()
+        .and_then(|it| serde_json::from_str::<Tenants>(&it.json).ok());
+    let Some(server) = server.filter(|it| !it.enforces_quotas) else {
+        return;
+    };
+    for (path, quota) in quotas {
+        let (which, remedy) = match server.enforces_marked_limits {
+            false => ("on this version of the server", "upgrade the servers"),
+            true if needs_setting(quota) => (
+                "from setquota or an older version",
+                "set them with `roo quota set`",
+            ),
+            true => continue,
+        };
         terminal::print_stderr(format_args!(
-            "roo: the limit has no effect yet: set enforceQuota=true on every server"
+            "roo: {}: limits {which} have no effect: {remedy}, or set enforceQuota=true on every server",
+            terminal::escape(path)
         ));
     }
 }

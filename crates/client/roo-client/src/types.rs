@@ -205,8 +205,11 @@ pub struct ChildrenPage {
 }
 
 /// Limits on a subtree. `None` means no limit, whereas `Some(0)` is a limit of zero. Soft limits
-/// are only for monitoring. Servers enforce the other limits if `zookeeper.enforceQuota` is on.
-/// Apache ZooKeeper ignores the limits on ephemeral nodes, rates and watches.
+/// are only for monitoring, and RooKeeper enforces the others. Apache ZooKeeper needs
+/// `zookeeper.enforceQuota` for that, and ignores the limits on ephemeral nodes, rates and watches.
+///
+/// A limit that zkCli or a version before 0.7 has set needs `enforceQuota` on RooKeeper, too. That
+/// doesn't change if you read its quota, and write it back or to another path.
 ///
 /// Start with `Quota::default()`, and set the fields that matter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -229,6 +232,8 @@ pub struct Quota {
     pub bytes_per_second: Option<i64>,
     /// Limit on the number of watches that the clients of each server can have.
     pub watches: Option<i64>,
+    /// Which of `roo_proto::quota::ENFORCEABLE` were read without a mark, and so need `enforceQuota`.
+    pub(crate) inherited: [bool; 6],
 }
 
 /// The quota and the current usage of a subtree.

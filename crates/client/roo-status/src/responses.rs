@@ -133,8 +133,11 @@ pub struct SnapshotInfo {
 /// The response to `tenant_list`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Tenants {
-    /// Whether the limits of quotas have any effect.
+    /// Whether all limits of quotas have an effect.
     pub enforces_quotas: bool,
+    /// Whether those of `roo quota set` have one anyway, as they do from version 0.7 on.
+    #[serde(default)]
+    pub enforces_marked_limits: bool,
     pub tenants: Vec<Tenant>,
 }
 

@@ -20,6 +20,16 @@ pub const BYTES_HARD: &str = "byteHardLimit";
 /// keys of [`ServiceLimits`], and keep them when they change other values.
 pub const EPHEMERALS: &str = "ephemerals";
 
+/// The keys of the limits that can refuse or delay a request.
+pub const ENFORCEABLE: [&str; 6] = {
+    let [requests, bytes, watches] = ServiceLimits::NAMES;
+    [COUNT_HARD, BYTES_HARD, EPHEMERALS, requests, bytes, watches]
+};
+
+/// With this prefix, the key of a limit marks it as enforced even without `enforceQuota`, as in
+/// `enforce.countHardLimit=1`. Apache ZooKeeper ignores and keeps these keys, too.
+const MARK_PREFIX: &str = "enforce.";
+
 const SEPARATORS: [char; 2] = [',', ';'];
 
 /// The content of a limits or stats node.
@@ -88,6 +98,29 @@ impl StatsTrack {
     /// Sets the value of a key.
     pub fn set(&mut self, key: &str, value: i64) {
         self.values.insert(key.into(), value);
+    }
+
+    /// Marks one of the [`ENFORCEABLE`] limits as enforced even without `enforceQuota`.
+    pub fn mark(&mut self, key: &str) {
+        self.values.insert(format!("{MARK_PREFIX}{key}"), 1);
+    }
+
+    /// Whether a limit is enforced even without `enforceQuota`.
+    #[must_use]
+    pub fn is_marked(&self, key: &str) -> bool {
+        self.value(&format!("{MARK_PREFIX}{key}")) == 1
+    }
+
+    /// Only the limits that are enforced even without `enforceQuota`; `None` if there are none.
+    #[must_use]
+    pub fn marked_limits(&self) -> Option<Self> {
+        let marked = self.values.iter().filter_map(|(mark, value)| {
+            let key = mark.strip_prefix(MARK_PREFIX).filter(|_| *value == 1)?;
+            let limit = self.value(key);
+            (limit >= 0 && ENFORCEABLE.contains(&key)).then(|| (key.into(), limit))
+        });
+        let values: BTreeMap<_, _> = marked.collect();
+        (!values.is_empty()).then_some(Self { values })
     }
 
     /// The value of a key, or -1 if it's missing.

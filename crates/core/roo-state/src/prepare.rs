@@ -31,6 +31,7 @@ use crate::tree::{NodeId, NodeKind, kind_of};
 mod keeper;
 mod memory_limit;
 mod permission_cache;
+mod quota_nodes;
 mod restore;
 
 use permission_cache::PermissionCache;
@@ -360,7 +361,7 @@ impl Preparer<'_> {
         let bytes = create.data.map_or(0, <[u8]>::len);
         let ephemeral = matches!(kind, NodeKind::Ephemeral(_));
         let op = QuotaOp::Create { bytes, ephemeral };
-        quota::check_text(&full_path, create.data)?;
+        self.check_quota_node(&full_path, create.data)?;
         quota::check(self.state, &self.overlay.usage, &full_path, op)?;
         self.reserve_node(&full_path, bytes, &acl, kind)?;
         // Compat: C-224 in differences.md: the counter wraps around, where Apache ZooKeeper's stays
@@ -528,7 +529,7 @@ impl Preparer<'_> {
             old_bytes: node.data_length,
             new_bytes,
         };
-        quota::check_text(path, data)?;
+        self.check_quota_node(path, data)?;
         quota::check(self.state, &self.overlay.usage, path, op)?;
         let version = version?;
         self.reserve_data(path, node.data_length, new_bytes)?;

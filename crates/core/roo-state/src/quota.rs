@@ -3,6 +3,7 @@
 //!
 //! The leader enforces the limits on nodes, bytes and ephemeral nodes when it prepares a write.
 //! [`ServiceLimits`] are enforced by each server for its own clients, outside this crate.
+//! With `enforceQuota`, all limits apply; without it, only those that their quota marks.
 
 pub(crate) mod usage;
 
@@ -57,7 +58,9 @@ fn length(bytes: usize) -> i64 {
 #[derive(Debug, Default)]
 pub struct Quotas {
     prefixes: BTreeSet<Arc<str>>,
-    /// The request and watch limits, for the quotas that have any.
+    /// The quotas with a limit that is enforced even without `enforceQuota`.
+    marked: BTreeSet<Arc<str>>,
+    /// The enforced request and watch limits, for the quotas that have any.
     service_limits: BTreeMap<Arc<str>, ServiceLimits>,
     changes: u64,
 }
@@ -169,7 +172,7 @@ pub(crate) fn check(
     }
     // Malformed limits refuse the write even if there are no counts.
     let limits = state.tree.data(limits).and_then(StatsTrack::parse);
-    let limits = limits.ok_or(ErrorCode::MARSHALLING_ERROR)?;
+    let limits = state.enforced_part(limits.ok_or(ErrorCode::MARSHALLING_ERROR)?);
     let pending = pending.for_quota(prefix);
     let exceeds = |limit: i64, current: i64, pending: i64, delta: i64| {
         let sum = current.saturating_add(pending).saturating_add(delta);
@@ -219,7 +222,7 @@ impl State {
     /// The memory in bytes that a subtree may use according to its quota's hard limits; `None` if
     /// it has no hard limits.
     pub(crate) fn granted_cost(&self, prefix: &str) -> Option<u64> {
-        let limits = self.read_quota_node(&limits_path(prefix))?;
+        let limits = self.enforced_part(self.read_quota_node(&limits_path(prefix))?);
         let nodes = u64::try_from(limits.count_hard_limit().max(limits.ephemerals())).ok();
         let bytes = u64::try_from(limits.bytes_hard_limit()).ok();
         nodes.or(bytes)?;
@@ -231,15 +234,40 @@ impl State {
         )
     }
 
-    /// The path of the quota that limits `path`, if quotas are enforced.
+    /// The path of the quota that limits `path`, if it's enforced.
     #[must_use]
     pub fn enforced_quota(&self, path: &str) -> Option<&Arc<str>> {
-        if !self.rules.enforce_quota {
+        let (enforces_all, marked) = (self.rules.enforce_quota, &self.quotas.marked);
+        if !enforces_all && marked.is_empty() {
             return None;
         }
-        self.quotas
-            .prefix_of(path)
-            .filter(|_| !path::is_private(path))
+        let prefix = self.quotas.prefix_of(path);
+        prefix.filter(|it| (enforces_all || marked.contains(*it)) && !path::is_private(path))
+    }
+
+    /// Those of a quota's limits that this server enforces.
+    // Compat: C-391 in differences.md: Apache ZooKeeper enforces nothing without `enforceQuota`.
+    #[must_use]
+    pub fn enforced_part(&self, limits: StatsTrack) -> StatsTrack {
+        if self.rules.enforce_quota {
+            return limits;
+        }
+        limits.marked_limits().unwrap_or_default()
+    }
+
+    /// The subtree that writing `data` to `path` could block although `enforceQuota` is off.
+    pub(crate) fn subtree_limited_by<'p>(
+        &self,
+        path: &'p str,
+        data: Option<&[u8]>,
+    ) -> Option<&'p str> {
+        if self.rules.enforce_quota {
+            return None;
+        }
+        if let Some(top) = quota_target(path, path::QUOTA_LIMITS) {
+            return StatsTrack::parse(data?)?.marked_limits().map(|_| top);
+        }
+        quota_target(path, path::QUOTA_STATS).filter(|it| self.quotas.marked.contains(*it))
     }
 
     /// What a client may do on `top`, on the deepest existing node along `path`, or on that node's
@@ -298,13 +326,13 @@ impl State {
     pub(crate) fn on_deleted_for_quota(&mut self, path: &str) {
         if let Some(prefix) = quota_target(path, path::QUOTA_LIMITS).and_then(normalise_path) {
             self.quotas.prefixes.remove(prefix.as_str());
-            self.read_service_limits(&prefix);
+            self.reload_limits(&prefix);
         }
     }
 
     pub(crate) fn on_changed_for_quota(&mut self, path: &str) {
         if let Some(prefix) = quota_target(path, path::QUOTA_LIMITS).and_then(normalise_path) {
-            self.read_service_limits(&prefix);
+            self.reload_limits(&prefix);
         }
     }
 
@@ -313,23 +341,29 @@ impl State {
         // server.
         if let Some(prefix) = normalise_path(subject) {
             self.quotas.prefixes.insert(prefix.as_str().into());
-            self.read_service_limits(&prefix);
+            self.reload_limits(&prefix);
         }
     }
 
-    /// Reloads the [`ServiceLimits`] of one quota. The change counter only advances if they differ,
-    /// because that makes the server recount all its watches.
-    fn read_service_limits(&mut self, prefix: &str) {
-        let limits = self.quotas.prefixes.get(prefix).and_then(|key| {
-            let limits = self.read_quota_node(&limits_path(prefix))?.service_limits();
-            (!limits.is_empty()).then(|| (Arc::clone(key), limits))
-        });
+    /// Reloads what is cached of one quota's limits. The change counter only advances if its
+    /// [`ServiceLimits`] differ, because that makes the server recount all its watches.
+    fn reload_limits(&mut self, prefix: &str) {
+        let key = self.quotas.prefixes.get(prefix).cloned();
+        let quota = key.zip(self.read_quota_node(&limits_path(prefix)));
+        match &quota {
+            Some((key, limits)) if limits.marked_limits().is_some() => {
+                self.quotas.marked.insert(Arc::clone(key))
+            }
+            _ => self.quotas.marked.remove(prefix),
+        };
+        let limits = quota.map(|(key, limits)| (key, self.enforced_part(limits).service_limits()));
+        let limits = limits.filter(|(_, limits)| !limits.is_empty());
         let all = &mut self.quotas.service_limits;
         let is_changed = match limits {
             Some((prefix, limits)) => all.insert(prefix, limits) != Some(limits),
             None => all.remove(prefix).is_some(),
         };
-        if is_changed && self.rules.enforce_quota {
+        if is_changed {
             self.quotas.changes = self.quotas.changes.wrapping_add(1);
         }
     }
@@ -388,6 +422,7 @@ impl State {
     pub(crate) fn recount_quotas(&mut self) {
         let Self { tree, quotas, .. } = self;
         quotas.prefixes.clear();
+        quotas.marked.clear();
         quotas.service_limits.clear();
         let Some(top) = tree.find(path::QUOTA) else {
             return;
@@ -426,14 +461,7 @@ impl State {
     /// The limits that this server must enforce for its clients, by path.
     pub fn service_limits(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, ServiceLimits)> {
         let all = &self.quotas.service_limits;
-        let enforced = if self.rules.enforce_quota {
-            all.len()
-        } else {
-            0
-        };
-        all.iter()
-            .take(enforced)
-            .map(|(path, limits)| (path, *limits))
+        all.iter().map(|(path, limits)| (path, *limits))
     }
 
     /// The paths that have a quota.

@@ -202,7 +202,7 @@ settings! {
         "extendedTypesEnabled" => extended_types_enabled: bool = false, flag;
         /// Reads TTL nodes written by ZooKeeper 3.5.3.
         "emulate353TTLNodes" => emulate_353_ttl_nodes: bool = false, flag;
-        /// Refuses writes that exceed a hard quota.
+        /// Also enforces the limits that `roo quota set` hasn't set, such as those of `setquota`.
         "enforceQuota" => enforce_quota: bool = false, flag;
         /// Time in ms between searches for empty containers and expired TTL nodes.
         "znode.container.checkIntervalMs" => container_check_interval_ms: u64 = 60000, within(1..);

@@ -30,8 +30,8 @@ const QUOTAS: &[(&str, &str, i32, i32)] = &[
 ];
 
 /// Limits that Apache's servers don't know. Only the one for ephemeral nodes matters here.
-const OWN_LIMITS: &str = "count=-1,bytes=-1=;bytesPerSecond=1000000000;ephemerals=1;\
-                          requestsPerSecond=1000000;watches=1000";
+const OWN_LIMITS: &str = "count=-1,bytes=-1=;bytesPerSecond=1000000000;enforce.ephemerals=1;\
+                          ephemerals=1;requestsPerSecond=1000000;watches=1000";
 
 pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
     fixture.under_each_leader("quotas for writes through", |fixture, leader, server| {

@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Fixture, args};
 
-const LINES: &str = "enforceQuota=true
-clientLimit.local=requestsPerSecond=1000000 for ip:127.0.0.0/8";
+const LINES: &str = "clientLimit.local=requestsPerSecond=1000000 for ip:127.0.0.0/8";
 
 fn json(fixture: &Fixture, words: &[&str]) -> Value {
     serde_json::from_str(&fixture.ok(words).out).unwrap()
@@ -60,6 +59,41 @@ fn an_operator_limits_an_application_and_sees_what_it_uses() {
 }
 
 #[test]
+fn inherited_limits_stay_as_they_were_also_in_copies_and_after_a_restart() {
+    let mut fixture = Fixture::new("");
+    for line in ["create /app", "setquota -N 2 /app", "setquota -B 1 /app"] {
+        fixture.ok(&args(line));
+    }
+    fixture.ok(&args("create /app/a 12345"));
+    fixture.ok(&args("create /app/b 12345"));
+    let list = fixture.ok(&args("quota list"));
+    list.assert_err("/app: limits from setquota or an older version have no effect");
+    fixture.ok(&args("quota set /app --nodes 4"));
+    fixture.ok(&args("cp -r /app /copy"));
+    fixture.kill();
+    fixture.start();
+    for top in ["/app", "/copy"] {
+        fixture.ok(&["create", &format!("{top}/c"), "12345"]);
+        fixture.fails(&["create", &format!("{top}/d")], 1, "exceed a hard quota");
+    }
+    assert_eq!(fixture.ok(&args("quota set /app --size 1K")).err, "");
+}
+
+#[test]
+fn only_those_who_administer_a_subtree_can_limit_it() {
+    let fixture = Fixture::new("");
+    fixture.ok(&args(
+        "--auth digest:ann:x create /app v world:anyone:r,auth::cdrwa",
+    ));
+    fixture.fails(
+        &args("quota set /app --nodes 0"),
+        1,
+        "to administer (a) /app",
+    );
+    fixture.ok(&args("--auth digest:ann:x quota set /app --nodes 1"));
+}
+
+#[test]
 fn mistakes_in_limits_are_refused_before_anything_changes() {
     let fixture = Fixture::new("");
     fixture.ok(&["create", "/app"]);
@@ -70,9 +104,6 @@ fn mistakes_in_limits_are_refused_before_anything_changes() {
     ] {
         assert_eq!(fixture.roo(words).code, Some(2), "{words:?}");
     }
-    let ignored = fixture.ok(&["quota", "set", "/app", "--nodes", "9"]);
-    ignored.assert_err("enforceQuota=true");
-    fixture.ok(&["quota", "delete", "/app"]);
     let missing = fixture.roo(&["quota", "set", "/missing", "--nodes", "1"]);
     missing.assert_code(1);
     assert_eq!(fixture.ok(&["quota", "list"]).out.lines().count(), 1);
@@ -97,8 +128,16 @@ fn a_quota_is_protected_like_the_others_and_cannot_be_nested() {
     let acl = "world:anyone:r,ip:127.0.0.0/8:crwda";
     fixture.ok(&["setAcl", "-R", "/zookeeper/quota", acl]);
     fixture.ok(&["quota", "set", "/a/b", "--nodes", "9"]);
+    fixture.ok(&["create", "/z"]);
+    fixture.ok(&["setquota", "-n", "9", "/z"]);
     let acl_of = |path: &str| fixture.ok(&["getAcl", path]).out;
-    for below in ["a", "a/b", "a/b/zookeeper_limits", "a/b/zookeeper_stats"] {
+    for below in [
+        "a",
+        "a/b",
+        "a/b/zookeeper_limits",
+        "a/b/zookeeper_stats",
+        "z/zookeeper_limits",
+    ] {
         let path = format!("/zookeeper/quota/{below}");
         assert_eq!(acl_of(&path), acl_of("/zookeeper/quota"), "{path}");
     }

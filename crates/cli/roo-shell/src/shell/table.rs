@@ -595,7 +595,7 @@ pub(super) const SPECS: &[Spec] = &[
         ],
         requires_exclusive_option: true,
         about: "Limit the nodes or bytes at and below a node",
-        details: "Hard limits require enforceQuota=true on the servers.",
+        details: "Hard limits require enforceQuota=true on the servers, unless you use `roo quota set`.",
         examples: "  roo setquota -N 10000 /app
   roo setquota -b 1000000 /app
   roo listquota /app",

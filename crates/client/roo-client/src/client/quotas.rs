@@ -3,7 +3,7 @@
 //! relative to the chroot; the quota nodes are outside it.
 
 use roo_proto::path::{QUOTA, QUOTA_LIMITS, QUOTA_STATS, join};
-use roo_proto::quota::{self, ServiceLimits, StatsTrack};
+use roo_proto::quota::{self, ENFORCEABLE, ServiceLimits, StatsTrack};
 use roo_proto::request::Request;
 
 use super::{CallInfo, Client};
@@ -13,7 +13,8 @@ use crate::types::{CreateOptions, NodeKind, Quota, QuotaStatus};
 
 impl Client {
     /// Sets the quota of a subtree, replacing any previous one. Needs permission to write below
-    /// `/zookeeper/quota`. The nodes that it creates there get the ACL of `/zookeeper/quota`.
+    /// `/zookeeper/quota`, and without `enforceQuota` also to administer the subtree's top node.
+    /// The nodes that it creates get the ACL of `/zookeeper/quota`.
     ///
     /// # Errors
     /// `NoNode`; `BadArguments` for the root, and if a node above or below already has a quota.
@@ -245,7 +246,29 @@ pub fn format_quota(mut quota: Quota) -> String {
     let values = limits
         .filter_map(|(key, limit)| Some((key.into(), (*limit)?)))
         .collect();
-    StatsTrack { values }.text()
+    let mut track = StatsTrack { values };
+    for (key, is_inherited) in ENFORCEABLE.into_iter().zip(quota.inherited) {
+        if !is_inherited && track.value(key) >= 0 {
+            track.mark(key);
+        }
+    }
+    track.text()
+}
+
+/// Whether a quota has a limit that only applies with `enforceQuota`.
+#[must_use]
+pub fn needs_setting(quota: &Quota) -> bool {
+    quota.inherited.contains(&true)
+}
+
+/// Replaces the limit with this key by one that applies even without `enforceQuota`.
+pub fn replace_limit(quota: &mut Quota, key: &str, limit: Option<i64>) {
+    if let Some((_, old)) = fields(quota).into_iter().find(|it| it.0 == key) {
+        *old = limit;
+    }
+    for (name, is_inherited) in ENFORCEABLE.into_iter().zip(&mut quota.inherited) {
+        *is_inherited &= name != key;
+    }
 }
 
 /// Parses the data of a quota node. Values that can't be parsed count as no limit.
@@ -255,6 +278,7 @@ pub fn parse_quota(text: &[u8]) -> Quota {
     for (key, limit) in fields(&mut quota) {
         *limit = Some(track.value(key)).filter(|limit| *limit >= 0);
     }
+    quota.inherited = ENFORCEABLE.map(|key| track.value(key) >= 0 && !track.is_marked(key));
     quota
 }
 
@@ -274,9 +298,11 @@ mod tests {
             hard_bytes: Some(7),
             ..soft
         };
+        let apaches = "count=5,bytes=-1=;byteHardLimit=7;countHardLimit=0";
+        assert_eq!(format_quota(parse_quota(apaches.as_bytes())), apaches);
         assert_eq!(
             format_quota(both),
-            "count=5,bytes=-1=;byteHardLimit=7;countHardLimit=0"
+            format!("{apaches};enforce.byteHardLimit=1;enforce.countHardLimit=1")
         );
         let all = Quota {
             ephemerals: Some(3),

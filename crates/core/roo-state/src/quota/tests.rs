@@ -323,6 +323,7 @@ fn limits_of_servers_are_found_by_path_where_quotas_are_enforced() {
     fixture.set("/zookeeper/quota/p/zookeeper_limits", Some("watches=5"));
     assert_eq!(found(&fixture).len(), 1);
     fixture.0.rules.enforce_quota = false;
+    fixture.0.repair_after_load();
     assert_eq!(found(&fixture), []);
 }
 

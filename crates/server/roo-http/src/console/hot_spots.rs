@@ -82,14 +82,13 @@ pub(crate) struct Quota {
 }
 
 impl Quota {
-    fn from_limits(limits: &StatsTrack, is_enforced: bool) -> Self {
+    fn from_limits(limits: &StatsTrack, enforced: &StatsTrack) -> Self {
         let if_set = |limit: i64| (limit >= 0).then_some(limit);
-        let hard = [limits.count_hard_limit(), limits.bytes_hard_limit()].map(if_set);
-        let [count, bytes] = hard;
+        let [count, bytes] = [limits.count_hard_limit(), limits.bytes_hard_limit()].map(if_set);
         Self {
             count: count.or(if_set(limits.count())),
             bytes: bytes.or(if_set(limits.bytes())),
-            hard: is_enforced && hard.iter().any(Option::is_some),
+            hard: enforced.count_hard_limit() >= 0 || enforced.bytes_hard_limit() >= 0,
         }
     }
 }
@@ -241,7 +240,8 @@ impl Console {
         for (path, limits, _) in quotas.take(limits::CONSOLE_PAGE) {
             if let Some(row) = row(path) {
                 let row = rows.entry(path.to_owned()).or_insert(row);
-                row.quota = Some(Quota::from_limits(&limits, self.config.enforce_quota));
+                let enforced = state.enforced_part(limits.clone());
+                row.quota = Some(Quota::from_limits(&limits, &enforced));
             }
         }
         let mut rows = Vec::from_iter(rows.into_values());

@@ -38,6 +38,7 @@ pub(in crate::admin) fn list(context: &mut Context, _: &Call) -> Result<Reply, S
     let tenants = tenants.iter().map(Tenant::from).collect();
     Reply::json(&Tenants {
         enforces_quotas: shared.state.read().rules.enforce_quota,
+        enforces_marked_limits: true,
         tenants,
     })
 }
