@@ -22,6 +22,7 @@ use roo_zab::status::Status;
 
 use crate::shared::Shared;
 use recent::PercentileWindow;
+pub(crate) use sample::hides_names;
 use sample::{MetricsSample, ReplicaView};
 
 /// Collects the server's metrics on demand.

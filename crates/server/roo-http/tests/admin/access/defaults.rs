@@ -21,6 +21,12 @@ const VALUE: &str = "hidden7value";
 /// What a container sets.
 const CONTAINER: &str = "admin.serverAddress=0.0.0.0";
 
+/// What the Helm chart and the sample files set.
+const MONITORED: &str = "4lw.commands.whitelist=srvr,mntr,ruok,isro,conf,peer
+metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
+metricsProvider.httpHost=127.0.0.1
+metricsProvider.httpPort=0";
+
 const STRANGERS: [Identity; 3] = [
     Identity::Anonymous,
     Identity::Digest("eve", "x"),
@@ -90,7 +96,8 @@ impl Deployment {
         call(op_code::CREATE, create(&quota, "", 0));
         for name in [path::QUOTA_LIMITS, path::QUOTA_STATS] {
             let at = path::join(&quota, name);
-            call(op_code::CREATE, create(&at, "count=7,bytes=-1", 0));
+            let text = "count=7,bytes=-1=;enforce.watches=1;watches=9";
+            call(op_code::CREATE, create(&at, text, 0));
         }
         owner
     }
@@ -145,7 +152,13 @@ fn leaks(server: &Deployment, identity: Identity, parent: &str) -> Vec<String> {
 
 #[test]
 fn no_reply_to_a_stranger_has_a_protected_name_or_value() {
-    for (lines, parent) in [("", "/vault"), ("", "/"), (CONTAINER, "/vault")] {
+    for (lines, parent) in [
+        ("", "/vault"),
+        ("", "/"),
+        (CONTAINER, "/vault"),
+        (MONITORED, "/vault"),
+        (MONITORED, "/"),
+    ] {
         let server = Deployment::with_defaults(lines);
         let mut owner = server.hide_secrets(parent);
         for identity in STRANGERS {
@@ -167,24 +180,24 @@ fn no_reply_to_a_stranger_has_a_protected_name_or_value() {
 fn a_protected_quota_keeps_its_metrics_under_another_name() {
     let server = Deployment::with_defaults("");
     let _owner = server.hide_secrets("/vault");
-    let metrics = Caller::new(&server, Identity::Anonymous).http("GET", "/metrics", "", "");
+    let metrics = || Caller::new(&server, Identity::Anonymous).http("GET", "/metrics", "", "");
     assert_contains(
-        metrics.text(),
+        metrics().text(),
         "quota_count_limit_per_namespace{key=\"protected_",
     );
+    await_true("its limit on watches has metrics", || {
+        let is_tenant = |it: &str| it.starts_with("roo_tenant_") && it.contains("\"protected_0\"");
+        metrics().text().lines().any(is_tenant)
+    });
 }
 
 #[test]
 fn the_operator_can_enable_what_shows_protected_names() {
-    let server = Deployment::with_defaults("4lw.commands.whitelist=dump,mntr");
+    let server = Deployment::with_defaults("4lw.commands.whitelist=dump");
     let _owner = server.hide_secrets("/");
     let stranger = Caller::new(&server, Identity::Anonymous);
     let get = |target| stranger.http("GET", target, "", "");
     assert_contains(get("/commands/dump").text(), NAME);
-    let written = format!("write_per_namespace_sum{{key=\"{NAME}\"");
-    await_true("the metrics name the node", || {
-        get("/metrics").text().contains(&written)
-    });
     let refused = get("/commands/watches");
     assert_eq!(refused.status, 403);
     assert_contains(refused.text(), "add wchc to 4lw.commands.whitelist");

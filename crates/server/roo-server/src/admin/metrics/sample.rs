@@ -9,7 +9,6 @@ use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use roo_config::ServerConfig;
-use roo_config::metrics::MetricsProvider;
 use roo_proto::acl::PERM_READ;
 use roo_proto::ids::{ServerId, Time};
 use roo_proto::path::{QUOTA, parent};
@@ -31,7 +30,7 @@ use crate::admin::local_status::tree_memory;
 use crate::admin::response::Value;
 use crate::shared::Shared;
 use crate::shared::inbox::{Inbox, Input};
-use crate::shared::tenants::Usage;
+use crate::shared::tenants::{Tenant, Usage};
 
 /// How long to wait for a lock or for the replica thread.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -46,8 +45,6 @@ pub(super) struct MetricsSample<'a> {
     pub(super) is_out_of_touch: bool,
     /// `None` if the state is locked.
     pub(super) tree: Option<Tree>,
-    /// Whether the operator has asked for metrics, which then have names that ACLs protect.
-    shows_all_names: bool,
     pub(super) watches: Option<usize>,
     pub(super) replica: ReplicaSample,
     pub(super) replica_delay: Duration,
@@ -64,6 +61,7 @@ pub(super) struct Tree {
     pub(super) memory: TreeMemory,
     pub(super) longest_sequence: u64,
     pub(super) sessions: usize,
+    /// Sorted by path.
     pub(super) quotas: Vec<Quota>,
     /// Whether everybody may list the top-level nodes.
     is_root_public: bool,
@@ -71,7 +69,9 @@ pub(super) struct Tree {
 
 /// A node with a quota. Limits are -1 if they aren't set.
 pub(super) struct Quota {
-    name: String,
+    path: String,
+    /// The path, or a substitute if ACLs hide it.
+    label: String,
     pub(super) max_bytes: i64,
     pub(super) bytes: i64,
     pub(super) max_count: i64,
@@ -94,9 +94,6 @@ impl<'a> MetricsSample<'a> {
         let shared = &*metrics.shared;
         let (role, role_since) = *shared.ensemble.role.lock();
         let replica_sample = replica.refresh(&shared.inbox);
-        // Compat: C-211 in differences.md: Apache's metrics always have these names.
-        let shows_all_names = metrics.config.metrics.provider == MetricsProvider::Prometheus
-            || shared.config.lock().allows_word("mntr");
         Self {
             shared,
             config: &metrics.config,
@@ -105,8 +102,7 @@ impl<'a> MetricsSample<'a> {
             role,
             role_since,
             is_out_of_touch: shared.ensemble.is_out_of_touch.load(Ordering::Relaxed),
-            tree: tree(shared, &metrics.config, shows_all_names),
-            shows_all_names,
+            tree: tree(shared, &metrics.config),
             watches: watches(shared),
             replica: replica_sample,
             replica_delay: replica.delay,
@@ -117,12 +113,17 @@ impl<'a> MetricsSample<'a> {
     }
 
     pub(super) fn shows_top_level_names(&self) -> bool {
-        self.shows_all_names || self.tree.as_ref().is_some_and(|it| it.is_root_public)
+        self.tree.as_ref().is_some_and(|it| it.is_root_public)
     }
 
     pub(super) fn quotas(&self, value: fn(&Quota) -> i64) -> Vec<(String, Value)> {
         let quotas = self.tree.iter().flat_map(|tree| &tree.quotas);
-        let members = quotas.map(|quota| (quota.name.clone(), value(quota).into()));
+        let members = quotas.map(|quota| {
+            (
+                quota.label.trim_start_matches('/').to_owned(),
+                value(quota).into(),
+            )
+        });
         members.collect()
     }
 
@@ -130,8 +131,19 @@ impl<'a> MetricsSample<'a> {
         let tenants = self.shared.clients.tenants.current();
         let members = tenants.iter();
         members
-            .map(|tenant| (tenant.name.clone(), value(&tenant.usage).into()))
+            .filter_map(|it| Some((self.tenant_label(it)?, value(&it.usage).into())))
             .collect()
+    }
+
+    /// The name of a tenant, with its quota's label instead of a path; `None` if that is unknown.
+    fn tenant_label(&self, tenant: &Tenant) -> Option<String> {
+        if tenant.client.is_some() {
+            return Some(tenant.name.clone());
+        }
+        let (prefix, path) = tenant.name.split_at(tenant.name.find('/')?);
+        let quotas = &self.tree.as_ref()?.quotas;
+        let at = quotas.binary_search_by(|it| it.path.as_str().cmp(path));
+        Some(format!("{prefix}{}", quotas.get(at.ok()?)?.label))
     }
 
     /// The file systems of the data directories.
@@ -226,7 +238,14 @@ fn is_public(state: &State, path: &str) -> bool {
     node.is_some() && nodes.all(|it| state.permits(tree.acl_id(it), PERM_READ, &[]))
 }
 
+/// Whether the metrics leave out a name, because ACLs protect it.
+pub(crate) fn hides_names(state: &State) -> bool {
+    let mut quotas = state.quota_usages();
+    !is_public(state, "/") || quotas.any(|it| protected_label(state, it.0, 0).is_some())
+}
+
 /// A label for a quota that doesn't reveal its path, if ACLs hide that. Alerts keep working with it.
+// Compat: C-211 in differences.md: Apache's metrics always have these names.
 fn protected_label(state: &State, path: &str, number: usize) -> Option<String> {
     let quota = format!("{QUOTA}{path}");
     let is_protected = [path, &quota]
@@ -235,13 +254,13 @@ fn protected_label(state: &State, path: &str, number: usize) -> Option<String> {
     is_protected.then(|| format!("protected_{number}"))
 }
 
-fn tree(shared: &Shared, config: &ServerConfig, shows_all_names: bool) -> Option<Tree> {
+fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
     let state = shared.state.read_within(SAMPLE_TIMEOUT)?;
     let quota = |(number, (path, limits, usage)): (usize, (&str, StatsTrack, StatsTrack))| {
         let hard_or_soft = |hard: i64, soft: i64| if hard >= 0 { hard } else { soft };
-        let protected = protected_label(&state, path, number).filter(|_| !shows_all_names);
         Quota {
-            name: protected.unwrap_or_else(|| path.trim_start_matches('/').to_owned()),
+            label: protected_label(&state, path, number).unwrap_or_else(|| path.to_owned()),
+            path: path.to_owned(),
             max_bytes: hard_or_soft(limits.bytes_hard_limit(), limits.bytes()),
             bytes: usage.bytes(),
             max_count: hard_or_soft(limits.count_hard_limit(), limits.count()),
