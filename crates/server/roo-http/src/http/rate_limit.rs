@@ -1,19 +1,20 @@
 //! Limits how often snapshots can be taken and restored over HTTP.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 /// Limits how often a command may be used.
 pub(super) struct RateLimits {
-    pub(super) restore: RateLimit,
+    pub(super) restore: Arc<RateLimit>,
     pub(super) snapshot: RateLimit,
 }
 
 impl RateLimits {
     pub(super) fn new(interval: Duration) -> Self {
         Self {
-            restore: RateLimit::new(interval),
+            restore: Arc::new(RateLimit::new(interval)),
             // Apache ZooKeeper interprets the milliseconds as microseconds for this command.
             snapshot: RateLimit::new(interval / 1000),
         }
@@ -41,6 +42,11 @@ impl RateLimit {
             *last = Some(now);
         }
         is_allowed
+    }
+
+    /// Takes back the use that [`Self::try_acquire`] has just allowed.
+    pub(super) fn release(&self) {
+        *self.last.lock() = None;
     }
 }
 

@@ -102,9 +102,13 @@ impl AppState {
             part: Bytes::new(),
         };
         let (admin, principal) = (Arc::clone(&backend.admin), principal.clone());
+        let rate_limit = Arc::clone(&self.rate_limits.restore);
         let work = spawn_blocking(move || {
             let _permit = permit;
-            let zxid = admin.restore(Box::new(upload))?;
+            // After a wrong file or a broken upload, the operator must be able to try again at once.
+            let zxid = admin
+                .restore(Box::new(upload))
+                .inspect_err(|_| rate_limit.release())?;
             audit(&admin, &principal, command, Outcome::Success);
             // Flush now, because the imminent restart would lose buffered audit lines.
             if let Some(audit) = admin.shared.audit() {

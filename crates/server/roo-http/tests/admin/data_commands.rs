@@ -194,9 +194,17 @@ fn commands_can_be_limited_and_turned_off() {
     // An hour between two snapshots.
     let limited = Server::start(|config| {
         config.admin.rate_limit = std::time::Duration::from_secs(3_600_000);
+        config.admin.restore_enabled = Some(true);
     });
     let ask = |server: &Server| server.request("GET", SNAPSHOT, LOGIN).status;
     assert_eq!([(); 2].map(|()| ask(&limited)), [200, 429]);
+    // A rejected upload isn't a restore.
+    let restore = || {
+        limited
+            .send("POST", "/commands/restore", LOGIN, b"x")
+            .status
+    };
+    assert_eq!([restore(), restore()], [500, 500]);
     let off = Server::start(|config| {
         config.admin.snapshot_enabled = false;
         config.admin.restore_enabled = Some(false);
