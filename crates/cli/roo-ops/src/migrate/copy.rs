@@ -116,8 +116,7 @@ impl Task {
     async fn attempt(&self, has_copied_once: &mut bool, out: &mut Output) -> Result<(), Failure> {
         let source = self.source.connect().await?;
         let target = self.target.connect().await?;
-        // Creates the target's chroot, which is the parent of any top-level path.
-        target.create_parents("/any").await?;
+        writer::create_chroot(&source, &target).await?;
         let feed = if self.once {
             None
         } else {

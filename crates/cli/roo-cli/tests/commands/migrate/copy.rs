@@ -77,6 +77,23 @@ async fn a_copy_keeps_data_acls_versions_and_the_next_number() {
 }
 
 #[test]
+fn new_ancestors_in_the_target_are_as_private_as_the_copy() {
+    let [from, to] = servers();
+    from.ok(&["create", "/app", "", "ip:127.0.0.0/8:cdrwa"]);
+    from.ok(&["create", "/app/a", ""]);
+    to.ok(&["create", "/shared", ""]);
+    let target = format!("{}/shared/team/app", to.hosts);
+    copy_once(&format!("{}/app", from.hosts), &target).assert_code(0);
+    let acl = |server: &Fixture, path| server.ok(&["getAcl", path]).out;
+    for path in ["/shared/team", "/shared/team/app"] {
+        assert_eq!(acl(&to, path), acl(&from, "/app"), "{path}");
+    }
+    for path in ["/shared", "/shared/team/app/a"] {
+        assert_eq!(acl(&to, path), acl(&from, "/app/a"), "{path}");
+    }
+}
+
+#[test]
 fn other_nodes_of_the_target_are_only_deleted_if_asked() {
     let [from, to] = servers();
     session(&from).create("/a", b"new").unwrap();

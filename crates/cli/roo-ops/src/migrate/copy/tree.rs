@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use futures_util::TryStreamExt;
 use roo_client::internals::{Loss, MAX_ACL_WRITES, RestoreSupport, next_sequence};
 use roo_client::subtree::{self, Entry, Listing};
-use roo_client::{Client, acls};
+use roo_client::{Acl, Client, acls};
 use roo_command::errors::node_failure;
 use roo_command::failure::Failure;
 use roo_proto::path::{ZOOKEEPER, is_under};
@@ -142,8 +142,8 @@ pub(super) async fn read(client: &Client, has_no_chroot: bool) -> Result<Nodes, 
 }
 
 /// Fails if the server has masked part of the node's ACL, which therefore can't be copied.
-pub(super) fn require_visible_acl(path: &str, node: &Entry) -> Result<(), Failure> {
-    if !acls::is_hidden(&node.acl) {
+pub(super) fn require_visible_acl(path: &str, acl: &[Acl]) -> Result<(), Failure> {
+    if !acls::is_hidden(acl) {
         return Ok(());
     }
     Err(Failure::failed(format!(

@@ -298,7 +298,7 @@ impl Copier {
         mut original: Entry,
         copy: Option<Entry>,
     ) -> Result<bool, Failure> {
-        tree::require_visible_acl(path, &original)?;
+        tree::require_visible_acl(path, &original.acl)?;
         let wanted = Fingerprint::of(path, &original);
         let found = copy.as_ref().map(|copy| Fingerprint::of(path, copy));
         let plan = CopyPlan::between(&wanted, found.as_ref(), self.support);
@@ -352,6 +352,22 @@ impl Copier {
     pub(super) async fn close(self) {
         let _ = futures_util::join!(self.source.close(), self.target.close());
     }
+}
+
+/// Creates the target's chroot and its missing ancestors, with the ACL of the source's top node.
+pub(super) async fn create_chroot(source: &Client, target: &Client) -> Result<(), Failure> {
+    let found = target.exists("/").await;
+    if found
+        .map_err(|error| target_refused(&error, "/"))?
+        .is_some()
+    {
+        return Ok(());
+    }
+    let top = source.acl("/").await;
+    let (acl, _) = top.map_err(|error| prefix_side("source", &node_failure(error)))?;
+    tree::require_visible_acl("/", &acl)?;
+    // The chroot is the parent of any top-level path.
+    Ok(target.create_parents_with_acl("/any", &acl).await?)
 }
 
 /// Prefixes a failure's message with the side that caused it: "source" or "target".
