@@ -1,6 +1,8 @@
 //! TLS and logins for every command that connects. The settings come from zkCli's Java flags, a
 //! configuration file, environment variables and the command line; each overrides those before it.
 
+mod mistyped;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -12,6 +14,7 @@ use roo_config::parse::{JAVA_PREFIX_VARS, JAVA_SUFFIX_VAR, split_quoted};
 use roo_sasl::jaas::JaasFile;
 use roo_tls::{ClientAuth, ClientTls, PasswordSource, SslKeys, StoreKeys, TlsSettings};
 
+use self::mistyped::Mistakes;
 use super::{Failure, parse_auth};
 use crate::terminal;
 
@@ -210,6 +213,7 @@ impl SecurityArguments {
         if self.kerberos {
             settings.set("kerberos", "true", &"--kerberos")?;
         }
+        settings.mistakes.check()?;
         Ok(settings)
     }
 }
@@ -252,6 +256,7 @@ struct Settings {
     /// The section of the JAAS file; `None` is Java's default.
     section: Option<String>,
     auth: Vec<(String, Vec<u8>)>,
+    mistakes: Mistakes,
 }
 
 /// The prefix of the Java client's properties.
@@ -260,7 +265,7 @@ const JAAS: &str = "java.security.auth.login.config";
 
 impl Settings {
     fn read_java_flags(&mut self, name: &str, flags: &str) -> Result<(), Failure> {
-        let words = match name {
+        let words: Vec<String> = match name {
             // As in zkCli.sh, quotes in these variables are ordinary characters.
             JAVA_FLAGS | SHARED_JAVA_FLAGS => {
                 flags.split_ascii_whitespace().map(Into::into).collect()
@@ -268,6 +273,7 @@ impl Settings {
             _ => split_quoted(flags)
                 .ok_or_else(|| Failure::usage(format!("{name}: a quote isn't closed")))?,
         };
+        self.mistakes.find_in_flags(name, &words);
         for word in words {
             if word.starts_with(['"', '\'']) && word.contains("-D") {
                 let problem = "Java doesn't accept a flag that begins with a quote; remove it";
@@ -302,7 +308,8 @@ impl Settings {
                 property.value = beside.display().to_string();
             }
             let origin = format!("{display_path}:{}", property.line);
-            if !self.set(&property.key, &property.value, &origin)? {
+            let (key, value) = (&property.key, &property.value);
+            if !self.set(key, value, &origin)? && !self.mistakes.find_in_file(&origin, key, value) {
                 let text = format!("roo: {origin}: {} is unknown and ignored", property.key);
                 terminal::print_stderr(text);
             }
@@ -315,6 +322,7 @@ impl Settings {
     fn set(&mut self, key: &str, value: &str, origin: &dyn Display) -> Result<bool, Failure> {
         let invalid = |problem: &str| Failure::usage(format!("{origin}: {key}: {problem}"));
         let as_bool = || parse_bool(value).ok_or_else(|| invalid("expected true or false"));
+        self.mistakes.excuse(key, value);
         match key {
             // See `SecurityArguments::server`.
             "server" => {}
@@ -362,15 +370,19 @@ impl Settings {
     /// Sets one of Java's properties, given without the prefix `zookeeper.`. Returns whether the
     /// key is known. The error describes the valid values.
     fn set_java(&mut self, key: &str, value: &str) -> Result<bool, String> {
-        // Java takes everything but `true` for false.
-        let is_on = value.eq_ignore_ascii_case("true");
+        // Java takes everything but `true` for false, so `yes` would turn a protection off.
+        let is_on = || match &*value.trim().to_ascii_lowercase() {
+            "true" => Ok(true),
+            "false" | "no" | "0" | "off" | "" => Ok(false),
+            _ => Err("true or false".to_owned()),
+        };
         match key {
-            "client.secure" => self.is_secure = Some(is_on),
-            "ssl.hostnameVerification" => self.ssl.other.checks_server_names = is_on,
-            "ssl.allowReverseDnsLookup" => self.ssl.other.allows_reverse_lookup = is_on,
-            "ssl.crl" => self.ssl.other.crl = is_on,
-            "ssl.ocsp" => self.ssl.other.ocsp = is_on,
-            "sasl.client" => self.is_sasl_off = !is_on,
+            "client.secure" => self.is_secure = Some(is_on()?),
+            "ssl.hostnameVerification" => self.ssl.other.checks_server_names = is_on()?,
+            "ssl.allowReverseDnsLookup" => self.ssl.other.allows_reverse_lookup = is_on()?,
+            "ssl.crl" => self.ssl.other.crl = is_on()?,
+            "ssl.ocsp" => self.ssl.other.ocsp = is_on()?,
+            "sasl.client" => self.is_sasl_off = !is_on()?,
             "sasl.clientconfig" => self.section = Some(value.to_owned()),
             "sasl.client.username" => self.service = Some(value.to_owned()),
             "server.principal" => self.server_principal = Some(value.to_owned()),

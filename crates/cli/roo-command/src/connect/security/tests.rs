@@ -168,3 +168,52 @@ fn a_jaas_file_can_be_a_url_and_use_properties() {
     settings.read_java_flags(JAVA_FLAGS, &flags).unwrap();
     assert!(settings.login().unwrap().is_some());
 }
+
+#[test]
+fn a_mistyped_flag_never_drops_tls_or_a_login() {
+    let read = |flags: &str| read(&SecurityArguments::default(), &[(JAVA_FLAGS, flags.into())]);
+    for flags in [
+        "\u{2013}Dzookeeper.client.secure=true",
+        "-D zookeeper.client.secure=true",
+        "-Xmx1g-Dzookeeper.client.secure=true",
+        "-Da=b\u{a0}-Dzookeeper.client.secure=true",
+        "-Dzookeper.client.secure=true",
+        "-Dclient.secure=true",
+        "-Dzookeeper.client.secure= true",
+        "-Dzookeeper.client.secure true",
+        "-Dzookeeper.client.secure=yes",
+        "-Dzookeeper.ssl.hostnameVerification=ture",
+        "-Dzookeeper.ssl.truststore.location=/ca.pem",
+        "--Djava.security.auth.login.config=/jaas.conf",
+        "-Djava.security.auth.login.conf=/jaas.conf",
+    ] {
+        let error = read(flags).expect_err(flags);
+        assert!(error.text.starts_with(JAVA_FLAGS), "{error}");
+    }
+    for flags in [
+        "-Xmx1g -XX:+DisableExplicitGC -Dmy.client.secure=true -Djava.security.krb5.conf=/k",
+        "-Dzookeeper.ssl.quorum.trustStore.location=/a -Dzookeeper.sasl.serverconfig=S",
+        "-Dzookeeper.client.secure= -Dzookeeper.ssl.ocsp=FALSE -Duser=ann",
+        "-Dclient.secure=false",
+        "-Dclient.secure=true -Dzookeeper.client.secure=TRUE",
+    ] {
+        assert_eq!(read(flags).err().map(|it| it.text), None, "{flags}");
+    }
+}
+
+#[test]
+fn neither_does_a_misspelled_key_in_a_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let variables = [(CONFIGURATION_VARIABLE, file.path().display().to_string())];
+    for (text, is_refused) in [
+        ("tsl=true", true),
+        ("--user=ann", true),
+        ("zookeeper.client.secur=true", true),
+        ("-Dzookeeper.client.secure=true", true),
+        ("jute.maxbuffer=9\nzookeeper.client.secure=true ", false),
+    ] {
+        fs::write(&file, text).unwrap();
+        let settings = read(&SecurityArguments::default(), &variables);
+        assert_eq!(settings.is_err(), is_refused, "{text}");
+    }
+}
