@@ -8,6 +8,7 @@ mod preparation;
 mod signals;
 mod status;
 mod temporary;
+mod upgrade_notes;
 pub(crate) mod user;
 
 use std::ffi::OsString;
@@ -372,7 +373,7 @@ fn configure_and_run(mut settings: Settings, arguments: &ServerArguments) -> Res
         for warning in &settings.warnings {
             terminal::print_stderr(format_args!("warning: {warning}"));
         }
-        return check(config, &mut Output::new(arguments.json));
+        return check(&config, &mut Output::new(arguments.json));
     }
     if let Some(count) = arguments.purge {
         return purge(&config, count as usize);
@@ -398,13 +399,18 @@ fn config_failure(error: ConfigError) -> Failure {
 }
 
 /// Checks the data of a server with this configuration.
-fn check(config: ServerConfig, out: &mut Output) -> Result<(), Failure> {
+fn check(config: &ServerConfig, out: &mut Output) -> Result<(), Failure> {
     let dir = config.data_dir.display().to_string();
+    let data = server::check_data(config.clone()).map_err(start_failure)?;
+    for note in upgrade_notes::find(config, &data) {
+        terminal::print_stderr(format_args!("note: {note}"));
+    }
     let CheckedData {
         nodes,
         sessions,
         last,
-    } = server::check_data(config).map_err(start_failure)?;
+        ..
+    } = data;
     let text = match last {
         Zxid::ZERO => format!("{dir}: no data yet"),
         _ => format!(

@@ -406,6 +406,18 @@ impl Container {
                 ));
                 None
             }
+            // Version 0.6.0 saved this number on all of the hosts zk.dc1, zk.dc2 and zk.dc3.
+            (Ok(found), _) if found.trim() == "1" && given.is_none() => {
+                if let Some(id) = self.id_of_host(&ensemble).filter(|it| it != "1") {
+                    settings.warnings.push(format!(
+                        "{} says 1, but the host name {} is that of server {id}: delete the file, \
+                         or set ZOO_MY_ID=1 if it's right",
+                        path.display(),
+                        self.host_name
+                    ));
+                }
+                None
+            }
             (Ok(_), _) => None,
             (Err(error), _) if error.kind() != ErrorKind::NotFound => None,
             _ if given.is_some_and(|id| is_unlisted(id, &ensemble, settings)) => None,
@@ -431,13 +443,17 @@ impl Container {
         written.map_err(|error| write_error(&path, &error))
     }
 
-    /// Finds this server's id: in `myid` in the former image's directory, or else by the first rule
-    /// that fits exactly one `server.N` line.
+    /// Finds this server's id: in `myid` in the former image's directory, or else by its host name.
     fn find_id(&self, ensemble: &Ensemble) -> Option<String> {
         let [former, ..] = self.variables.likely_images();
         if let Ok(id) = fs::read_to_string(self.volumes.path(former.data_dir).join("myid")) {
             return Some(id.trim().to_owned());
         }
+        self.id_of_host(ensemble)
+    }
+
+    /// This host's id, by the first rule that fits exactly one `server.N` line.
+    fn id_of_host(&self, ensemble: &Ensemble) -> Option<String> {
         let labels = |host: &str| match host.parse::<IpAddr>() {
             Ok(_) => vec![host.to_owned()],
             Err(_) => host.split_terminator('.').map(str::to_lowercase).collect(),

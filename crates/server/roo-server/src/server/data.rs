@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use roo_base::clock::Clock;
@@ -14,6 +15,7 @@ use roo_config::{ServerConfig, encryption_keys};
 use roo_credentials::admin_token::{AdminToken, TOKEN_FILE};
 use roo_peer::secret::SecretConfig;
 use roo_persistence::start::{self, Environment, LoadedNode, OnDamage, Startup};
+use roo_proto::acl::Id;
 use roo_proto::ensemble::{Endpoints, is_wildcard};
 use roo_proto::ids::Zxid;
 use roo_store::data_dir::DataDir;
@@ -24,7 +26,7 @@ use roo_store::purge;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
-use crate::admin::heap_trimmer;
+use crate::admin::{heap_trimmer, metrics};
 use crate::security::peer_secret;
 use crate::storage::loading::{LoadedState, TreeLoader};
 use crate::storage::{load_settings, persistence_config};
@@ -151,12 +153,18 @@ fn has_alias_of_stored_server(member: &EnsembleConfig, stored: &Endpoints) -> bo
 }
 
 /// The data that a server would start with.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct CheckedData {
     pub nodes: usize,
     pub sessions: usize,
     /// The zxid of the last transaction.
     pub last: Zxid,
+    /// Whether a local program needs a login to see all nodes.
+    pub has_protected_nodes: bool,
+    /// Whether the metrics leave out a name, because ACLs protect it.
+    pub metrics_hide_names: bool,
+    /// The file of the shared secret, if it begins with a comment that counted as a secret in 0.6.0.
+    pub commented_secret: Option<PathBuf>,
 }
 
 /// Reads the files as a start does. Changes nothing, so it can be used while the server runs.
@@ -169,10 +177,17 @@ pub fn check_data(mut config: ServerConfig) -> Result<CheckedData, StartError> {
     dir.check_writable()?;
     let StoredData { loaded, .. } =
         StoredData::read(&mut config, &disk, &dir, Clock::new(), OnDamage::Refuse)?;
+    let secret = peer_secret::read(disk.as_ref(), &config)?;
     Ok(CheckedData {
         nodes: loaded.state.tree.node_count(),
         sessions: loaded.state.sessions().len(),
         last: loaded.state.last_zxid(),
+        has_protected_nodes: !loaded
+            .state
+            .may_read_snapshot(&[Id::new("ip", "127.0.0.1")]),
+        metrics_hide_names: metrics::hides_names(&loaded.state),
+        commented_secret: peer_secret::path(&config.data_dir, config.ensemble.as_ref())
+            .filter(|_| secret.is_some_and(|it| it.heading().is_some())),
     })
 }
 
@@ -181,10 +196,7 @@ pub fn check_data(mut config: ServerConfig) -> Result<CheckedData, StartError> {
 ///
 /// # Errors
 /// If a file can't be read or removed.
-pub fn purge_data(
-    config: &ServerConfig,
-    retain: usize,
-) -> Result<Vec<std::path::PathBuf>, StartError> {
+pub fn purge_data(config: &ServerConfig, retain: usize) -> Result<Vec<PathBuf>, StartError> {
     let disk = encryption_keys::disk(config)?;
 
     let dir = DataDir::unlocked(&config.data_dir, &config.data_log_dir);

@@ -560,6 +560,28 @@ fn a_server_finds_its_number_by_its_host_name_and_keeps_it() {
 }
 
 #[test]
+fn a_number_that_an_older_version_has_saved_by_mistake_causes_a_warning() {
+    let servers = ("ZOO_SERVERS", "server.1=zk.dc1:2888 server.2=zk.dc2:2888");
+    for (host_name, variables, warns) in [
+        ("zk.dc2", &[servers][..], true),
+        ("zk.dc2", &[servers, ("ZOO_MY_ID", "1")], false),
+        ("zk.dc1", &[servers], false),
+    ] {
+        let machine = Machine {
+            host_name,
+            ..Machine::new(&[])
+        };
+        machine.write("/data/myid", "1\n");
+        let (_, warnings) = machine.start(variables).unwrap();
+        assert_eq!(
+            warnings.contains("is that of server 2"),
+            warns,
+            "{warnings}"
+        );
+    }
+}
+
+#[test]
 fn a_guessed_id_causes_a_warning_and_is_not_kept() {
     let servers = ("ZOO_SERVERS", "a:2888:3888,b:2888:3888,c:2888:3888");
     for (host_name, guess) in [("3f1c9a2b7d10", 1), ("pod-2", 3)] {

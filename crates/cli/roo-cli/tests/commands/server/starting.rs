@@ -40,6 +40,33 @@ fn the_data_of_a_running_server_can_be_checked() {
     check().assert_out("1 session at 0x2");
 }
 
+#[test]
+fn a_check_names_the_upgrade_steps_that_apply() {
+    let dir = configured("");
+    let notes = |arguments: &[&str]| {
+        let admin = ["--check", "-Dadmin.enableServer=true"];
+        let output = serve(dir.path(), &[&admin, arguments].concat());
+        output.assert_code(0);
+        output.err
+    };
+    let server = Server::of(dir.path());
+    assert_eq!(notes(&[]), "");
+    let opened = notes(&["-Dadmin.serverAddress=0.0.0.0"]);
+    assert_contains(&opened, "watches_by_path now need a login");
+    assert_contains(&opened, "restore now needs the admin token");
+    let hosts = server.address.to_string();
+    Output::of(roo().args(["-s", &hosts, "setAcl", "/", "ip:10.0.0.1:cdrwa"])).assert_code(0);
+    assert_contains(notes(&[]), "watches_by_path now need a login");
+    let words = "-D4lw.commands.whitelist=*";
+    let adapted = notes(&[words, "-Dadmin.restore.enabled=false"]);
+    assert_contains(&adapted, "the metrics no longer name");
+    assert_eq!(adapted.lines().count(), 1, "{adapted}");
+    let secret = Output::of(roo().args(["ensemble", "secret"])).out;
+    let text = format!("# Managed by the platform team, do not edit\n{secret}");
+    fs::write(dir.path().join("data/roo.secret"), text).unwrap();
+    assert_contains(notes(&[]), "roo.secret is a comment");
+}
+
 pub(crate) fn assert_refused(dir: &Path, words: &[&str]) {
     let (code, line) = refusal(dir);
     assert_eq!(code, Some(3), "{line}");
