@@ -67,7 +67,7 @@ pub const MAX_PAYLOAD: usize = 1 << 16;
 /// How much of the log is read for a learner at a time.
 pub const LOG_PART_BYTES: usize = 200;
 
-const PURGE: PurgePolicy = PurgePolicy {
+pub const PURGE: PurgePolicy = PurgePolicy {
     retain: roo_store::purge::MIN_RETAINED,
     is_configured: true,
 };

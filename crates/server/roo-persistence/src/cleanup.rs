@@ -165,13 +165,7 @@ pub fn kept_upto(meta: &Meta, purge: Option<PurgePolicy>) -> Option<Zxid> {
 }
 
 /// Logs where files were moved aside, and removes the oldest such directories if there are too many.
-/// Directories with files up to [`kept_upto`] are never removed.
-pub fn clean_up_after(
-    replaced_files: &ReplacedFiles,
-    disk: &dyn Disk,
-    kept_upto: Option<Zxid>,
-    message: &str,
-) {
+pub fn clean_up_after(replaced_files: &mut ReplacedFiles, disk: &dyn Disk, message: &str) {
     let made = replaced_files.created_dirs();
     if made.is_empty() {
         return;
@@ -184,7 +178,7 @@ pub fn clean_up_after(
             path.display()
         );
     };
-    let protected = replaced_files.protect(disk, kept_upto);
+    let protected = replaced_files.keep_together(disk);
     if let Err(error) = protected.and_then(|()| replaced_files.remove_older(disk, log)) {
         tracing::warn!(%error, "cannot remove files that were put aside earlier");
     }

@@ -27,6 +27,8 @@ use roo_store::replaced_files::{Reason, ReplacedFiles};
 use roo_store::store::Store;
 use thiserror::Error;
 
+use crate::cleanup::{PurgePolicy, kept_upto};
+
 /// Why a pass has ended early. The server keeps running, and tries again later.
 #[derive(Debug, Error)]
 pub enum ScrubAbort {
@@ -214,11 +216,13 @@ impl VerifiedRepair {
         store: &mut Store,
         disk: &dyn Disk,
         dir: &DataDir,
+        purge: Option<PurgePolicy>,
         now: WallTime,
     ) -> Result<ReplacedFiles, ScrubAbort> {
         ensure_current(store, &self.repair.baseline)?;
         let snapshot = self.snapshot?;
-        let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &file_timestamp(now))?;
+        let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &file_timestamp(now))?
+            .keeping(kept_upto(&store.meta().get(), purge));
         let (damage, rolled_at) = (&self.repair.damage, self.repair.rolled_at);
         store.move_damaged(damage, rolled_at, &snapshot, &mut replaced)?;
         scrubber.unrepaired = None;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use roo_base::java_text::file_timestamp;
 use roo_base::limits;
 use roo_proto::ensemble::Ensemble;
-use roo_proto::ids::{Time, WallTime, Zxid};
+use roo_proto::ids::{Time, WallTime};
 use roo_proto::lineage::Lineage;
 use roo_proto::recovery::{Cause, ClusterId, Recovering};
 use roo_replica::Replica;
@@ -157,7 +157,7 @@ impl Startup {
     ///
     /// # Errors
     /// If the disk fails, or files are damaged or missing and the server can't recover them.
-    pub fn load(self, loader: &mut dyn Loader) -> Result<LoadedNode, StoreError> {
+    pub fn load(mut self, loader: &mut dyn Loader) -> Result<LoadedNode, StoreError> {
         let (disk, dir, config, now) = (
             self.disk.as_ref(),
             &self.dir,
@@ -187,15 +187,12 @@ impl Startup {
             date: file_timestamp(now),
         };
         let has_initialize_file = dir.has_initialize(disk)?;
-        let (store, opened) = recovery::open(&self.disk, dir, &settings, self.plan, loader)?;
+        self.plan.kept_upto = kept_upto(&self.plan.meta, config.purge);
+        let (store, mut opened) = recovery::open(&self.disk, dir, &settings, self.plan, loader)?;
         if let (Some(error), OnDamage::Accept) = (&opened.needs_space, self.on_damage) {
             return Err(error.clone());
         }
-        log_findings(
-            &opened,
-            disk,
-            kept_upto(&store.meta().get(), self.config.purge),
-        );
+        log_findings(&mut opened, disk);
         log_lost_writes(disk, dir);
         // An empty member that isn't recovering had the file `initialize` at an earlier start.
         let may_start_empty =
@@ -469,7 +466,7 @@ impl Node {
 }
 
 /// Logs what was wrong with the files, and what was done about it.
-fn log_findings(opened: &OpenReport, disk: &dyn Disk, kept_upto: Option<Zxid>) {
+fn log_findings(opened: &mut OpenReport, disk: &dyn Disk) {
     for path in &opened.unfinished {
         tracing::warn!(file = %path.display(), "unfinished snapshot ignored");
     }
@@ -486,11 +483,10 @@ fn log_findings(opened: &OpenReport, disk: &dyn Disk, kept_upto: Option<Zxid>) {
             tracing::warn!("{problem}");
         }
     }
-    if let Some(kept) = &opened.moved_aside {
+    if let Some(kept) = &mut opened.moved_aside {
         clean_up_after(
             kept,
             disk,
-            kept_upto,
             "the damaged files, and those after them, were moved to",
         );
     }

@@ -53,7 +53,8 @@
 //! - **Safe purges.** A purge keeps the newest complete snapshot, and the logs after it.
 //! - **No silent loss.** Data that a leader's history replaces is deleted at once only if that
 //!   history is proven to contain it. Otherwise, it's moved aside. If the ensemble is known to have
-//!   lost those writes, only an operator removes them.
+//!   lost those writes, only an operator removes them. A directory has the file `keep` before it gets
+//!   a file that the server must never remove.
 //!
 //! # Epochs and membership
 //!

@@ -254,6 +254,10 @@ struct Target {
     name: String,
     /// The path of the destination directory, once it has been created.
     created: Option<PathBuf>,
+    /// The server must never remove a log or snapshot up to this zxid.
+    kept_upto: Option<Zxid>,
+    /// Whether the destination directory has the [`KEEP_FILE`].
+    is_kept: bool,
 }
 
 impl ReplacedDir {
@@ -284,6 +288,30 @@ impl ReplacedDir {
             target.created = Some(created);
         }
         Ok(target.created.as_deref())
+    }
+
+    /// Returns the path that the file `name` gets here; `None` if files are deleted. If the file must be
+    /// kept, the directory is marked first, so that no crash leaves it in one that the server may remove.
+    fn prepare_for(&mut self, disk: &dyn Disk, name: &Path) -> Result<Option<PathBuf>, StoreError> {
+        let path = self.ensure_created(disk)?.map(|dir| dir.join(name));
+        let kept_upto = self.target.as_ref().and_then(|it| it.kept_upto);
+        if zxid_in_name(name).is_some_and(|zxid| Some(zxid) <= kept_upto) {
+            self.keep(disk)?;
+        }
+        Ok(path)
+    }
+
+    /// Durably adds the [`KEEP_FILE`] to the directory, if that was created.
+    fn keep(&mut self, disk: &dyn Disk) -> Result<(), StoreError> {
+        if let Some(target) = self.target.as_mut().filter(|it| !it.is_kept)
+            && let Some(dir) = &target.created
+        {
+            let path = dir.join(KEEP_FILE);
+            disk.open(&path, OpenMode::Create).at("create", &path)?;
+            disk.sync_dir(dir).at("sync", dir)?;
+            target.is_kept = true;
+        }
+        Ok(())
     }
 
     /// Durably moves the file at `path` from `dir` to this destination.
@@ -322,10 +350,10 @@ impl ReplacedDir {
         disk: &dyn Disk,
         path: &Path,
     ) -> Result<(), StoreError> {
-        let target = self.ensure_created(disk)?;
-        let taken = match (target, path.file_name()) {
-            (Some(target), Some(name)) => disk.rename(path, &target.join(name)),
-            _ => disk.remove(path),
+        let name = path.file_name().unwrap_or_default();
+        let taken = match self.prepare_for(disk, name.as_ref())? {
+            Some(target) => disk.rename(path, &target),
+            None => disk.remove(path),
         };
         match taken {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -340,10 +368,10 @@ impl ReplacedDir {
         name: &str,
         write: impl FnOnce(&Path) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let Some(target) = self.ensure_created(disk)? else {
+        let Some(target) = self.prepare_for(disk, name.as_ref())? else {
             return Ok(());
         };
-        write(&target.join(name))?;
+        write(&target)?;
         sync_all(disk, self.changed_dirs())
     }
 }
@@ -439,6 +467,8 @@ impl ReplacedFiles {
                 dir,
                 name: name.clone(),
                 created: None,
+                kept_upto: None,
+                is_kept: false,
             }),
         });
         Ok(Self {
@@ -446,6 +476,20 @@ impl ReplacedFiles {
             logs,
             reason,
         })
+    }
+
+    /// Makes a directory stay for good if it gets a log or snapshot up to `upto`.
+    #[must_use]
+    pub fn keeping(mut self, upto: Option<Zxid>) -> Self {
+        for target in self
+            .snapshots
+            .target
+            .iter_mut()
+            .chain(&mut self.logs.target)
+        {
+            target.kept_upto = upto;
+        }
+        self
     }
 
     /// Durably records the [`branch_point`].
@@ -474,21 +518,16 @@ impl ReplacedFiles {
         made
     }
 
-    /// Keeps the directories for good if one has a log or snapshot up to `upto`.
+    /// Keeps both directories for good if one is kept, because logs are of little use without their
+    /// snapshots.
     ///
     /// # Errors
     /// If a disk operation fails.
-    pub fn protect(&self, disk: &dyn Disk, upto: Option<Zxid>) -> Result<(), StoreError> {
-        let mut has_kept_file = false;
-        for dir in self.created_dirs().into_iter().filter(|_| upto.is_some()) {
-            let files = disk.list(dir).at("list", dir)?;
-            let mut zxids = files.iter().filter_map(|it| zxid_in_name(it.name.as_ref()));
-            has_kept_file |= zxids.any(|zxid| Some(zxid) <= upto);
-        }
-        for dir in self.created_dirs().into_iter().filter(|_| has_kept_file) {
-            let path = dir.join(KEEP_FILE);
-            disk.open(&path, OpenMode::Create).at("create", &path)?;
-            disk.sync_dir(dir).at("sync", dir)?;
+    pub fn keep_together(&mut self, disk: &dyn Disk) -> Result<(), StoreError> {
+        let mut targets = self.snapshots.target.iter().chain(&self.logs.target);
+        if targets.any(|it| it.is_kept) {
+            self.snapshots.keep(disk)?;
+            self.logs.keep(disk)?;
         }
         Ok(())
     }

@@ -122,7 +122,14 @@ impl World {
                 let mut snapshots = list_snapshots(&*disk, &dir.snapshots).ok()?.into_iter();
                 let snapshot = snapshots.find(|it| Some(it.zxid) == published && !it.temporary)?;
                 let repair = repair.verify(&*disk, snapshot, &verify_snapshot);
-                let finished = repair.finish(&mut scrub.scrubber, store, &*disk, &dir, now);
+                let finished = repair.finish(
+                    &mut scrub.scrubber,
+                    store,
+                    &*disk,
+                    &dir,
+                    Some(crate::storage::PURGE),
+                    now,
+                );
                 finished.ok()?;
                 let last = store.last();
                 self.counts.reach("repaired by a scrub");

@@ -35,9 +35,8 @@ impl StorageWorker {
         self.store.truncate(after, &mut replaced)?;
         self.cluster_id.lower_purge_exemption(Some(after));
         clean_up_after(
-            &replaced,
+            &mut replaced,
             self.disk.as_ref(),
-            None,
             "changes that the leader doesn't have were truncated. Usually they were never \
              acknowledged; `roo log dump` shows them in",
         );
@@ -150,7 +149,7 @@ impl StorageWorker {
             ReplacedFiles::deleting()
         } else {
             let reason = lost_after.map_or(Reason::Replaced, |_| Reason::Lost);
-            self.replaced_files(zxid, reason, host)?
+            self.replaced_files(zxid, reason, host)?.keeping(kept_upto)
         };
         // Drop the tree before moving the files. If the snapshot thread then finds its file
         // missing, it can see that the history was replaced.
@@ -172,9 +171,8 @@ impl StorageWorker {
             .install(zxid, &mut replaced, || file.finish(trailer))?;
         cluster_id.lower_purge_exemption(None);
         clean_up_after(
-            &replaced,
+            &mut replaced,
             disk,
-            kept_upto,
             "the leader's data has replaced this server's. \
              If anything is missing, `roo restore` brings it back from the old files in",
         );

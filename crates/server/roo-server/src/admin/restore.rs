@@ -94,19 +94,16 @@ impl Admin {
     fn put_old_files_aside(&self, restored: &Path) -> Result<(), StoreError> {
         let (disk, cluster_id) = (self.disk.as_ref(), &self.shared.ensemble.cluster_id);
         let date = file_timestamp(self.shared.clock.wall());
-        let mut replaced = ReplacedFiles::new(disk, &self.dir, Reason::Replaced, &date)?;
+        let purge = crate::storage::persistence_config(&self.config).purge;
+        let mut replaced = ReplacedFiles::new(disk, &self.dir, Reason::Replaced, &date)?
+            .keeping(kept_upto(&cluster_id.meta().get(), purge));
         // The storage thread keeps writing to its open log file, even after the file has been
         // moved.
         keep_only(disk, &self.dir, restored, &mut replaced)?;
-        let kept_upto = kept_upto(
-            &cluster_id.meta().get(),
-            crate::storage::persistence_config(&self.config).purge,
-        );
         cluster_id.lower_purge_exemption(None);
         clean_up_after(
-            &replaced,
+            &mut replaced,
             disk,
-            kept_upto,
             "the restored data replaces the old files, which are in",
         );
         Ok(())

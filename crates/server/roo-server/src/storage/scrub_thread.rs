@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use roo_base::limits;
 use roo_config::scrub::ScrubSettings;
 use roo_history::snapshot::verify_snapshot;
-use roo_persistence::cleanup::{clean_up_after, kept_upto};
+use roo_persistence::cleanup::clean_up_after;
 use roo_persistence::scrub::{Repair, ScrubAbort, Scrubber};
 use roo_replica::Role;
 use roo_store::disk::Disk;
@@ -85,17 +85,18 @@ impl ScrubThread {
         let repair = repair.verify(paced.as_ref(), snapshot.clone(), &verify_snapshot);
         pause(shared, Duration::ZERO)?;
         let disk = shared.disk.as_ref();
-        let replaced = storage.with_store(|store| {
-            repair.finish(scrubber, store, disk, &shared.dir, shared.clock.wall())
-        })?;
         let purge = Purge::of(&shared.config.lock()).map(|it| it.policy);
-        let kept_upto = kept_upto(&shared.ensemble.cluster_id.meta().get(), purge);
-        clean_up_after(
-            &replaced,
-            disk,
-            kept_upto,
-            "the damaged files were moved to",
-        );
+        let mut replaced = storage.with_store(|store| {
+            repair.finish(
+                scrubber,
+                store,
+                disk,
+                &shared.dir,
+                purge,
+                shared.clock.wall(),
+            )
+        })?;
+        clean_up_after(&mut replaced, disk, "the damaged files were moved to");
         let path = snapshot.path.display();
         tracing::info!(%path, "the damage is repaired: a new snapshot has all data");
         Ok(())

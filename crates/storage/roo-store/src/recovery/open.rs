@@ -63,7 +63,8 @@ pub fn open(
         // The log directory may be one that the server used long ago. Its old logs and the new ones
         // would have a gap between them, which Apache ZooKeeper would pass on to its learners after
         // a rollback.
-        let mut old = ReplacedFiles::new(disk.as_ref(), dir, Reason::Replaced, &settings.date)?;
+        let mut old = ReplacedFiles::new(disk.as_ref(), dir, Reason::Replaced, &settings.date)?
+            .keeping(plan.kept_upto);
         move_logs(disk.as_ref(), dir, |_| true, &mut old)?;
     }
     let mut start = Startup::new(disk, dir, settings, plan)?;
@@ -476,8 +477,9 @@ impl<'a> Startup<'a> {
         );
         store.unverified_predecessors = std::mem::take(&mut scan.unverified_predecessors);
         let is_damaged = scan.loss.is_some() || !scan.rejected.is_empty();
+        let (recorder, upto) = (must_record.then_some(&mut store), self.plan.kept_upto);
         let kept = is_damaged
-            .then(|| quarantine(must_record.then_some(&mut store), disk, dir, settings, scan))
+            .then(|| quarantine(recorder, disk, dir, settings, scan, upto))
             .transpose()?;
         let snapshot = scan.snapshot.as_ref();
         if settings.log.force_sync {
@@ -647,9 +649,11 @@ fn quarantine(
     dir: &DataDir,
     settings: &Settings,
     scan: &mut Scan,
+    kept_upto: Option<Zxid>,
 ) -> Result<ReplacedFiles, StoreError> {
     store.map_or(Ok(()), Store::save)?;
-    let mut replaced = ReplacedFiles::new(disk, dir, Reason::Damaged, &settings.date)?;
+    let mut replaced =
+        ReplacedFiles::new(disk, dir, Reason::Damaged, &settings.date)?.keeping(kept_upto);
     move_aside(disk, dir, settings, scan, &mut replaced)?;
     Ok(replaced)
 }

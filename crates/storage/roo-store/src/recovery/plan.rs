@@ -9,7 +9,7 @@
 
 use std::path::PathBuf;
 
-use roo_proto::ids::{ServerId, WallTime};
+use roo_proto::ids::{ServerId, WallTime, Zxid};
 use roo_proto::recovery::Cause;
 
 use super::origin::{Origin, Shutdown};
@@ -166,6 +166,8 @@ pub struct StartPlan {
     pub has_lost_membership: bool,
     /// The caller sets this to remove the dynamic configuration in `dataDir`.
     pub forgets_dynamic_config: bool,
+    /// The caller sets this if logs and snapshots up to a zxid must stay even when they are moved aside.
+    pub kept_upto: Option<Zxid>,
     /// Set if a member's log directory isn't the one that it last used, for example after a disk
     /// was replaced. The start fails with this error, unless the caller calls
     /// [`Self::give_up_logs`].
@@ -224,6 +226,7 @@ impl StartPlan {
             had_state: files.had_state(),
             has_lost_membership: has_lost_both || has_lost_earlier,
             forgets_dynamic_config: false,
+            kept_upto: None,
             lost_logs: None,
             gives_up_logs: false,
             epoch_token: inputs.random[0],

@@ -1,7 +1,9 @@
 use super::*;
 use crate::disk::simulated::SimDisk;
 use crate::disk::small_file;
+use crate::repair::history_replacement::keep_only;
 use crate::testing::data_dir;
+use crate::testing::faults::crash_at_every_step;
 
 fn put_aside(disk: &SimDisk, reason: Reason, date: &str, bytes: usize) -> ReplacedFiles {
     let mut replaced_files = ReplacedFiles::new(disk, &data_dir(disk, "/d"), reason, date).unwrap();
@@ -113,4 +115,28 @@ fn directories_are_deleted_by_date() {
     ];
     let expected = left.map(|(word, date)| format!("version-2.{word}-{date}"));
     assert_eq!(dirs_aside(&disk), expected);
+}
+
+#[test]
+fn no_crash_leaves_a_file_that_must_be_kept_in_a_directory_that_may_be_removed() {
+    let disk = SimDisk::new();
+    let dir = data_dir(&disk, "/l");
+    let kept = [dir.snapshots.join("snapshot.1"), dir.logs.join("log.2")];
+    for path in kept.iter().chain([&dir.logs.join("log.7")]) {
+        small_file::replace(&disk, path, b"data").unwrap();
+    }
+    crash_at_every_step(
+        &disk,
+        |disk, _: &mut ()| {
+            let replaced = ReplacedFiles::new(disk.as_ref(), &dir, Reason::Replaced, &date(1))?;
+            let mut replaced = replaced.keeping(Some(Zxid(2)));
+            keep_only(disk.as_ref(), &dir, Path::new("new"), &mut replaced)
+        },
+        |disk, (), _| {
+            let has = |name| disk.files().into_iter().any(|(it, _)| it.ends_with(name));
+            let before = ["snapshot.1", "log.2"].map(has);
+            let _ = remove_before(disk, &dir, &date(9));
+            assert_eq!(["snapshot.1", "log.2"].map(has), before);
+        },
+    );
 }
