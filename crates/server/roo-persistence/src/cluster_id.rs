@@ -40,7 +40,7 @@ use crate::error::FatalError;
 /// gives the operator time to notice that the server was started on a backup.
 const FIRST_PURGE_AFTER_MS: i64 = 24 * 3_600_000;
 
-/// At the first start in a directory that already has data, logs when those files will be purged.
+/// At the first start on files that this server hasn't written, logs when those files will be purged.
 /// Warns if a standalone server finds snapshots but no logs.
 pub(crate) fn log_inherited_files(
     disk: &dyn Disk,
@@ -55,7 +55,7 @@ pub(crate) fn log_inherited_files(
         tracing::info!(
             dir = %dir.snapshots.display(),
             upto = %found,
-            "first start in this directory: the snapshots and logs in it are not purged, unless an \
+            "first start on these files: the snapshots and logs that exist now are not purged, unless an \
              autopurge key is set, and then not before tomorrow unless the disk fills up"
         );
         if config.member.is_none() && list_logs(disk, &dir.logs)?.is_empty() {

@@ -166,10 +166,14 @@ impl Store {
         if self.has_new_predecessor && self.file.exists() {
             self.save()?;
         }
-        let (first, bytes) = &mut self.unwritten;
-        if let Some(first) = first.take() {
-            self.log.append(first, bytes)?;
-            bytes.clear();
+        if let Some(first) = self.unwritten.0.take() {
+            if self.log.begins_log() {
+                // No sync: if a power failure loses this, the next start only keeps too many files.
+                self.state.own_logs_upto = Some(first);
+                self.file.write_progress(&self.state)?;
+            }
+            self.log.append(first, &self.unwritten.1)?;
+            self.unwritten.1.clear();
         }
         self.check_in_debug_builds();
         Ok(())

@@ -145,6 +145,11 @@ impl LogWriter {
         self.run_unless_failed(|this| this.write(first, records))
     }
 
+    /// Whether the next [`Self::append`] begins a new log.
+    pub(crate) const fn begins_log(&self) -> bool {
+        self.open.is_none()
+    }
+
     /// Empties and returns the buffer that is reused for encrypted records.
     pub(crate) fn encryption_buffer(&mut self) -> &mut Vec<u8> {
         self.encrypted.clear();

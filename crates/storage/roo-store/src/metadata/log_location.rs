@@ -72,7 +72,8 @@ pub(crate) struct Layout {
     /// The number in [`PAIR_FILE`], or its damage.
     pub(crate) pair_id: Result<Option<u64>, StoreError>,
     has_snapshots: bool,
-    has_logs: bool,
+    /// The highest zxid in the name of a log.
+    pub(crate) newest_log: Option<Zxid>,
     /// The highest zxid in the name of a log or snapshot.
     pub(crate) newest: Option<Zxid>,
     /// The log directory of the last start, if it holds newer logs than the current one.
@@ -114,7 +115,7 @@ impl Layout {
             location,
             pair_id,
             has_snapshots: !snapshots.is_empty(),
-            has_logs: !logs.is_empty(),
+            newest_log: logs.last().map(|file| file.zxid),
             newest: zxids.chain(logs.iter().map(|file| file.zxid)).max(),
             newer_log_dir: left_behind.cloned(),
         })
@@ -131,7 +132,7 @@ impl Layout {
     pub(crate) fn is_best_available(&self, meta: &Meta) -> bool {
         let is_former =
             matches!(self.pair_id, Ok(Some(id)) if (id ^ meta.pair_id) & OWNER_BITS == 0);
-        self.newer_log_dir.is_none() && (!self.has_logs || is_former)
+        self.newer_log_dir.is_none() && (self.newest_log.is_none() || is_former)
     }
 
     /// Fails if a directory looks unmounted, outdated or like another server's, so that a start would lose
@@ -144,7 +145,7 @@ impl Layout {
             .clone()
             .ok()
             .flatten()
-            .filter(|_| self.has_logs);
+            .filter(|_| self.newest_log.is_some());
         let Some(meta) = meta else {
             return match pair_id {
                 Some(_) if !self.has_snapshots => Err(unmounted(
@@ -162,7 +163,8 @@ impl Layout {
         };
         // Ignore newer logs if this is a copy of a running server: they may be the original's, on
         // the same machine.
-        let lacks_logs = !self.has_logs || (self.newer_log_dir.is_some() && !is_live_copy);
+        let lacks_logs =
+            self.newest_log.is_none() || (self.newer_log_dir.is_some() && !is_live_copy);
         // Without a snapshot, the directory is new or emptied, and can't serve outdated data. If there are
         // logs, `roo.state` shows whether they are complete.
         if self.has_snapshots && lacks_logs {

@@ -96,7 +96,7 @@ impl fmt::Display for ClusterRecord {
 pub struct Meta {
     pub cluster: ClusterRecord,
     /// When a server first started in this directory, in ms since 1970. Copying the directory
-    /// resets it.
+    /// resets it, and so do files that another program has added.
     pub since_ms: i64,
     /// The highest zxid in the name of a log or snapshot that already existed at `since_ms`.
     pub newest_inherited_file: Option<Zxid>,
@@ -171,8 +171,7 @@ impl Meta {
             self.file_id = file_id;
             if self.moves < MAX_MOVES {
                 self.moves += 1;
-                self.since_ms = now_ms;
-                self.newest_inherited_file = newest;
+                self.inherit(newest, now_ms);
             }
         }
         // The directory may have been emptied. Files that the server writes later aren't inherited.
@@ -182,6 +181,12 @@ impl Meta {
         if now_ms >= CLOCK_SET_MS && !(CLOCK_SET_MS..=now_ms).contains(&self.since_ms) {
             self.since_ms = now_ms;
         }
+    }
+
+    /// Treats all files up to `newest` like those that a first start finds.
+    pub(crate) const fn inherit(&mut self, newest: Option<Zxid>, now_ms: i64) {
+        self.since_ms = now_ms;
+        self.newest_inherited_file = newest;
     }
 
     /// How long servers have been using this directory, in ms, as far as the clock can be trusted.

@@ -7,7 +7,7 @@
 //! | offset | content | written |
 //! |---|---|---|
 //! | 0 | the durable mark | in place, after each sync of the log |
-//! | 512 | the commit mark, other voters' acknowledged zxids, and whether the server has stopped cleanly | in place, with each ping |
+//! | 512 | the commit mark, the newest log, other voters' acknowledged zxids, and whether the server has stopped cleanly | in place, with each ping and before each new log |
 //! | 1024 | everything else | by replacing the file |
 //!
 //! The first two parts are one sector each and aren't synced. A power failure leaves an older
@@ -44,6 +44,9 @@ pub struct StoredState {
     pub durable_mark: Zxid,
     /// The zxid up to which the history is known to be committed.
     pub commit_mark: Zxid,
+    /// No log that this program has begun has a higher zxid in its name, so a later log is another
+    /// program's. `None` in the files of versions up to 0.6.0.
+    pub(crate) own_logs_upto: Option<Zxid>,
     /// The zxids that this server has seen other voters acknowledge. A voter that comes back with
     /// less has lost data. Entries that don't fit into the sector aren't stored.
     pub witnessed: WitnessedZxids,
@@ -86,6 +89,11 @@ impl StoredState {
             Cause::Outdated | Cause::Copy => is_reset && it.highest_known_position.epoch > 0,
             cause => cause.is_fault() || cause == Cause::OldSnapshot,
         })
+    }
+
+    /// [`Self::own_logs_upto`], or else the durable mark, which is synced with each new log.
+    pub(crate) fn own_logs_limit(&self) -> Zxid {
+        self.own_logs_upto.unwrap_or(self.durable_mark)
     }
 
     /// Reads the file in a `version-2`; `None` without it.
@@ -171,6 +179,7 @@ impl StoredState {
                 let voter = ServerId(field()?.parse().ok()?);
                 self.witnessed.insert(voter, zxid(field()?)?);
             }
+            "own_logs" => self.own_logs_upto = Some(zxid(value)?),
             "closed" => self.is_closed = true,
             "place" => value.clone_into(&mut self.file_id),
             "member" => {
@@ -235,6 +244,10 @@ impl StoredState {
     /// Encodes the second part, with as many witnessed zxids as fit.
     fn progress_part(&self) -> Vec<u8> {
         let mut text = format!("committed={:x}\n", self.commit_mark.0);
+        text.extend(
+            self.own_logs_upto
+                .map(|it| format!("own_logs={:x}\n", it.0)),
+        );
         if self.is_closed {
             text.push_str("closed=true\n");
         }

@@ -103,6 +103,9 @@ impl<'a> Startup<'a> {
         mut plan: StartPlan,
     ) -> Result<Self, StoreError> {
         let mut state = plan.state.take().unwrap_or_default();
+        // This isn't raised to another program's logs, so they are found again if this start fails to
+        // save `roo.meta`.
+        state.own_logs_upto = Some(state.own_logs_limit());
         let mut file_epochs = Epochs::default();
         if let (Some((_, stored)), Some(_)) = (state.member, settings.member) {
             file_epochs = read_epoch_files(disk.as_ref(), dir, stored, &mut plan.repaired)?;
@@ -262,7 +265,7 @@ impl<'a> Startup<'a> {
         Ok(())
     }
 
-    /// Lowers both marks to the remaining history, or they would cover the records appended next.
+    /// Lowers the marks to the remaining history, or they would cover the records appended next.
     fn lower_marks(&mut self, scan: &Scan) {
         let (state, last) = (&mut self.state, scan.replayed.last);
         // If the history doesn't reach the mark's epoch, a lost snapshot may have replaced its last
@@ -274,6 +277,7 @@ impl<'a> Startup<'a> {
         };
         state.commit_mark = state.commit_mark.min(committed);
         state.durable_mark = state.durable_mark.min(last);
+        state.own_logs_upto = state.own_logs_upto.min(Some(last));
     }
 
     /// For a forced start: ends any recovery, and accepts the history up to `last` as it is.

@@ -121,6 +121,19 @@ impl Files {
         }
     }
 
+    /// The newest file that another program has written since `roo.state` was saved. Apache ZooKeeper
+    /// begins a log with its first write. A member that takes none may still get a later epoch's snapshot.
+    fn newest_foreign_file(&self) -> Option<Zxid> {
+        let (state, layout) = (self.state()?, &self.layout);
+        let is_unknown = |zxid: &Zxid| {
+            state
+                .member
+                .is_some_and(|(_, it)| zxid.epoch() > it.accepted)
+        };
+        let log = layout.newest_log.filter(|it| *it > state.own_logs_limit());
+        log.max(layout.newest.filter(is_unknown))
+    }
+
     fn origin(&self, member: Option<ServerId>) -> Origin {
         let shutdown = self.state().map(|it| {
             if it.is_closed {
@@ -350,6 +363,9 @@ fn next_meta(files: &Files, is_copy: bool, inputs: PlanInputs) -> Meta {
     let new = || Meta::new(inputs.random, inputs.now, dir_id(), layout.newest);
     let mut meta = files.meta().cloned().unwrap_or_else(new);
     meta.record_location(dir_id(), layout.newest, inputs.now.0);
+    if files.newest_foreign_file() > meta.newest_inherited_file {
+        meta.inherit(layout.newest, inputs.now.0);
+    }
     if let Some(cluster) = files.cluster(is_copy) {
         meta.cluster.clone_from(cluster);
     }

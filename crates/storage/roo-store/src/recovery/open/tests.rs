@@ -23,6 +23,7 @@ use crate::testing::server::{
 use crate::testing::{log_writer, record};
 
 mod any_fault;
+mod inherited;
 
 const LAST: Zxid = Zxid::new(2, 10);
 /// The length of a plain record.

@@ -14,7 +14,7 @@ use crate::metadata::meta_file::{CLOCK_SET_MS, MAX_MOVES, assign_cluster_id, has
 use crate::recovery::open::save_metadata;
 use crate::store::Store;
 use crate::testing::faults::Fault;
-use crate::testing::{data_dir, disk_with, record};
+use crate::testing::{data_dir, disk_with, payload, record};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -85,7 +85,8 @@ fn refusal(disk: &SimDisk, data: &str, logs: &str) -> String {
 fn an_identity_stays_as_it_is() {
     for logs in ["/d", "/l"] {
         let disk = SimDisk::new();
-        let first = open(&disk, "/d", logs, 1).unwrap();
+        let mut store = start(&disk, "/d", logs, 1).unwrap();
+        let first = store.meta().get();
         assert_eq!(
             (
                 first.cluster.id.id,
@@ -95,7 +96,9 @@ fn an_identity_stays_as_it_is() {
             (1001, CLOCK_SET_MS + 1, None)
         );
         put(&disk, "/d/version-2/snapshot.5");
-        put(&disk, &format!("{logs}/version-2/log.6"));
+        store.append(Zxid(6), &payload(6, b""));
+        store.sync().unwrap();
+        drop(store);
         let mut second = open(&disk, "/d", logs, 7).unwrap();
         second.cluster.generation -= 1;
         assert_eq!(second, first);
