@@ -23,13 +23,16 @@ use roo_store::space::{Volume, Volumes};
 /// have time to notice missing data.
 const REPLACED_RETENTION_MS: i64 = 24 * 3_600_000;
 
+/// Without an autopurge key, the changes of this period stay while there is room.
+const RECENT_MS: i64 = 24 * 3_600_000;
+
 /// Which old snapshots and logs a server removes (`autopurge.*`).
 #[derive(Clone, Copy, Debug)]
 pub struct PurgePolicy {
     /// The number of snapshots to keep.
     pub retain: usize,
     /// Whether the operator has set an autopurge key. If not, the files that the server found at its
-    /// first start are never removed.
+    /// first start are never removed, and those of the last day only if space is short.
     pub is_configured: bool,
 }
 
@@ -60,6 +63,42 @@ pub fn log_limits(volumes: &Volumes, policy: Option<PurgePolicy>) -> LogLimits {
 #[must_use]
 pub fn log_rate_limit(volumes: &Volumes) -> u64 {
     (volumes.logs.headroom() / 8).max(MIN_LOG_BYTES)
+}
+
+/// Removes the snapshots and logs that `policy` doesn't keep.
+///
+/// Without an autopurge key, Apache ZooKeeper removes nothing, so its operators expect to find a recent
+/// mistake in the files. Everything that a restore of the last day needs then stays, and the oldest of
+/// it only goes while a volume [is crowded](Volume::is_crowded).
+///
+/// # Errors
+/// If a file can't be read or removed.
+pub fn purge_old(
+    disk: &dyn Disk,
+    dir: &DataDir,
+    policy: PurgePolicy,
+    exemptions: Exemptions,
+    now: WallTime,
+    measure: impl Fn() -> Result<Volumes, StoreError>,
+) -> Result<PurgeReport, StoreError> {
+    let mut count = policy.retain;
+    if !policy.is_configured {
+        let since = WallTime(now.0.saturating_sub(RECENT_MS));
+        let is_recent = |file: &SnapshotFile| disk.modified(&file.path).is_ok_and(|it| it >= since);
+        let snapshots = list_snapshots(disk, &dir.snapshots)?;
+        // The first changes of the period follow the last snapshot before it.
+        let oldest_recent = snapshots.iter().rposition(is_recent);
+        count = count.max(oldest_recent.map_or(0, |index| index + 2));
+    }
+    let mut report = PurgeReport::default();
+    loop {
+        report.add(purge::purge(disk, dir, count, exemptions)?);
+        if count == policy.retain || !measure()?.any(Volume::is_crowded) {
+            return Ok(report);
+        }
+        // Each step lists all files, and a busy day has thousands.
+        count = (count - count.div_ceil(8)).max(policy.retain);
+    }
 }
 
 /// If the server's files on a volume total less than this, [`purge_retained`] leaves them alone:
@@ -100,9 +139,7 @@ pub fn purge_retained(
                 .unsaved
                 .map(|it| UnsavedLogs { max_bytes: 0, ..it });
         }
-        let purged = purge::purge(disk, dir, count, exemptions)?;
-        report.files.extend(purged.files);
-        report.unsaved += purged.unsaved;
+        report.add(purge::purge(disk, dir, count, exemptions)?);
     }
     Ok(report)
 }
@@ -186,8 +223,12 @@ pub fn clean_up_after(replaced_files: &mut ReplacedFiles, disk: &dyn Disk, messa
 
 #[cfg(test)]
 mod tests {
-    use roo_store::disk::Space;
+    use std::fs::{self, File};
+    use std::io::Write;
+    use std::time::{Duration, UNIX_EPOCH};
+
     use roo_store::disk::simulated::SimDisk;
+    use roo_store::disk::{OsDisk, Space};
     use roo_store::file_name::{Compression, list_logs};
     use roo_store::space::{FileSizes, SnapshotPlan};
 
@@ -298,6 +339,63 @@ mod tests {
             }
             assert_eq!(purge_replaced(&disk, &dir, |_| true).unwrap(), 0);
         }
+    }
+
+    /// Purges twelve snapshots with a log of 1 KiB each, of which one was written every five hours. Other
+    /// programs leave the server `kib`. Returns the oldest remaining snapshot and log.
+    fn oldest_after_purge(is_configured: bool, kib: u64) -> (i64, i64) {
+        const NOW: Duration = Duration::from_hours(500_000);
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(&OsDisk, root.path(), root.path(), true).unwrap();
+        // Only real files have times, and only the simulated disk has a size that the test can choose.
+        let sizes = SimDisk::new();
+        let simulated = DataDir::open(&sizes, Path::new("/d"), Path::new("/d"), true).unwrap();
+        for zxid in 1..=12 {
+            fs::write(dir.logs.join(format!("log.{zxid:x}")), "").unwrap();
+            let mut file =
+                File::create(dir.snapshots.join(format!("snapshot.{zxid:x}.gz"))).unwrap();
+            file.write_all(&[0x1f, 0x8b]).unwrap();
+            let age = Duration::from_hours(5 * (12 - zxid));
+            file.set_modified(UNIX_EPOCH + NOW - age).unwrap();
+        }
+        let measure = || {
+            let used = list_logs(&OsDisk, &dir.logs)?.len() << 10;
+            sizes.replace(&simulated.logs.join("log.1"), Some(&vec![0; used]));
+            sizes.set_space(Space {
+                free: (kib << 10).saturating_sub(used as u64),
+                total: 1 << 40,
+                device: 0,
+            });
+            let plan = SnapshotPlan {
+                bytes: 0,
+                compression: Compression::Plain,
+                retain: 3,
+            };
+            let files = FileSizes::list(&sizes, &simulated, None)?;
+            Ok(Volumes::measure(&sizes, &simulated, &files, plan))
+        };
+        let policy = PurgePolicy {
+            retain: 3,
+            is_configured,
+        };
+        let now = WallTime(NOW.as_millis().try_into().unwrap());
+        purge_old(&OsDisk, &dir, policy, Exemptions::default(), now, measure).unwrap();
+        let snapshot = list_snapshots(&OsDisk, &dir.snapshots)
+            .unwrap()
+            .pop()
+            .unwrap();
+        (
+            snapshot.zxid.0,
+            list_logs(&OsDisk, &dir.logs).unwrap()[0].zxid.0,
+        )
+    }
+
+    #[test]
+    fn without_an_autopurge_key_the_last_day_stays_while_there_is_room() {
+        assert_eq!(oldest_after_purge(false, 1000), (7, 7), "25 hours old");
+        assert_eq!(oldest_after_purge(false, 10), (8, 8), "half of the space");
+        assert_eq!(oldest_after_purge(false, 0), (10, 10));
+        assert_eq!(oldest_after_purge(true, 1000), (10, 10));
     }
 
     #[test]

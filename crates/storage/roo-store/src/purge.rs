@@ -42,6 +42,14 @@ pub struct PurgeReport {
     pub unsaved: usize,
 }
 
+impl PurgeReport {
+    /// Adds what a further purge has removed.
+    pub fn add(&mut self, other: Self) {
+        self.files.extend(other.files);
+        self.unsaved += other.unsaved;
+    }
+}
+
 /// Removes all but the `retain` newest complete snapshots, and the logs that none of them needs. One
 /// snapshot always stays.
 ///

@@ -98,6 +98,12 @@ impl Volume {
         self.headroom() < self.used() / 3
     }
 
+    /// Whether more than half of the server's space is used after the next snapshot, or it needs more.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.shortage() > 0 || self.headroom() < self.used()
+    }
+
     /// Whether the next purge should happen now.
     #[must_use]
     pub fn is_low(&self) -> bool {

@@ -248,7 +248,7 @@ fn exemptions(shared: &StorageContext, purge: Purge) -> Exemptions {
     }
 }
 
-fn measure(
+pub(super) fn measure(
     shared: &StorageContext,
     files: &mut FileCache,
     purge: Option<Purge>,

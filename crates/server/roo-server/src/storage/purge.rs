@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use roo_config::ServerConfig;
-use roo_persistence::cleanup::PurgePolicy;
+use roo_persistence::cleanup::{PurgePolicy, purge_old};
 use roo_store::error::StoreError;
 use roo_store::purge::{self, Exemptions, PurgeReport};
 use roo_telemetry::counters::Counters;
 
+use super::cleaner::measure;
+use super::dir_cache::DirCache;
 use crate::shared::storage_context::StorageContext;
 
 /// How old files are removed.
@@ -44,11 +46,13 @@ impl Purge {
         shared: &StorageContext,
         exemptions: Exemptions,
     ) -> Result<usize, StoreError> {
-        let report = purge::purge(
+        let report = purge_old(
             shared.disk.as_ref(),
             &shared.dir,
-            self.policy.retain,
+            self.policy,
             exemptions,
+            shared.clock.wall(),
+            || measure(shared, &mut DirCache::new(), Some(*self), false),
         )?;
         if !report.files.is_empty() {
             tracing::info!(files = report.files.len(), "old snapshots and logs removed");

@@ -163,6 +163,24 @@ fn a_server_that_starts_on_a_backup_removes_nothing_from_it() {
 }
 
 #[test]
+fn without_an_autopurge_key_a_node_that_was_deleted_today_stays_in_the_files() {
+    let dir = configured("preAllocSize=64\n");
+    create(dir.path(), "/precious");
+    let server = Server::of(dir.path());
+    server.session().delete("/precious").unwrap();
+    server.stop();
+    // Each start takes a snapshot, and purges.
+    for number in 0..6 {
+        create(dir.path(), &format!("/{number}"));
+    }
+    let mut show = roo();
+    show.args(["log", "show", "/precious", "--data-dir"]);
+    let shown = Output::of(show.arg(dir.path().join("data")));
+    shown.assert_out("/precious  created");
+    shown.assert_out("/precious  deleted");
+}
+
+#[test]
 fn files_of_the_server_are_private_to_its_user() {
     let dir = tempfile::tempdir().unwrap();
     let logs = dir.path().join("logs");
