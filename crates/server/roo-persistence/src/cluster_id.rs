@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::{ServerId, WallTime, Zxid};
+use roo_proto::lineage::{EpochStart, Lineage};
 use roo_proto::recovery::ClusterId;
 use roo_store::data_dir::DataDir;
 use roo_store::disk::Disk;
@@ -111,6 +112,8 @@ pub struct ClusterIdTracker {
     data_dir: PathBuf,
     ids: Mutex<ClusterIds>,
     file: Arc<MetaFile>,
+    /// The last epoch of the stored lineage.
+    last_epoch: Mutex<Option<EpochStart>>,
     /// Called with each new id of this server.
     listener: OnceLock<Box<dyn Fn(ClusterId) + Send + Sync>>,
 }
@@ -153,6 +156,7 @@ impl ClusterIdTracker {
                 leader_id: None,
             }),
             file,
+            last_epoch: Mutex::new(None),
             listener: OnceLock::new(),
         }
     }
@@ -170,6 +174,29 @@ impl ClusterIdTracker {
                 original_backup: None,
             };
         }
+    }
+
+    /// Gives a server that has never been a member a new cluster id. Members must agree on theirs.
+    pub fn replace_id(&self, random_id: u64) {
+        let mut ids = self.ids.lock();
+        let own = ClusterId {
+            id: random_id,
+            ..ids.own
+        };
+        self.set_own_id(&mut ids, own);
+    }
+
+    /// Notes the stored lineage for [`Self::term`].
+    pub(crate) fn set_lineage(&self, lineage: &Lineage) {
+        *self.last_epoch.lock() = lineage.epochs().last().copied();
+    }
+
+    /// A number that tells the leader of the current `epoch` from a clone's: its random token. An Apache
+    /// leader has none, so the epoch has to do.
+    #[must_use]
+    pub fn term(&self, epoch: u32) -> u64 {
+        let start = self.last_epoch.lock().filter(|it| it.epoch == epoch);
+        start.map_or(epoch.into(), |it| it.token)
     }
 
     /// Calls `listener` with this server's cluster id after every change. Only the first listener

@@ -314,6 +314,7 @@ impl LoadedNode {
             );
         }
         let lineage = store.lineage().clone();
+        cluster_id.set_lineage(&lineage);
         let worker = StorageWorker::new(&disk, &dir, &config, &cluster_id, store);
         let node = Node {
             disk,

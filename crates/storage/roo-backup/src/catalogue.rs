@@ -26,6 +26,8 @@ pub struct History {
     pub snapshots: Vec<Snapshot>,
     /// Sorted by their ranges, which may overlap.
     pub segments: Vec<Segment>,
+    /// When a server of this history last wrote a lease. Versions up to 0.6.0 write none.
+    pub last_alive: Option<WallTime>,
 }
 
 /// A point in a history, identified by the last change before it.

@@ -1,9 +1,10 @@
-//! The objects of a backup: snapshots and log segments. All their metadata is in their names, so
+//! The objects of a backup: snapshots, log segments and leases. All their metadata is in their names, so
 //! listing the storage yields the catalogue, and no index object is needed.
 //!
 //! ```text
 //! CLUSTER/snapshots/snapshot.ZXID.TIME.DIGEST[.gz|.snappy]
 //! CLUSTER/logs/log.AFTER-LAST.TIME-TIME.DIGEST
+//! CLUSTER/leases/lease.TERM.TIME.DURATION.SERIAL
 //! ```
 //!
 //! CLUSTER is the cluster id in `roo.meta`. All numbers are hexadecimal and have leading zeros,
@@ -101,6 +102,19 @@ pub struct Segment {
     pub len: u64,
 }
 
+/// An empty object with which running servers show that they use a cluster id's part of the backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lease {
+    /// See [`crate::upload::RoundContext::term`].
+    pub(crate) term: u64,
+    /// When it was written, by its writer's clock.
+    pub(crate) time: WallTime,
+    /// How long others must wait for its renewal, in ms.
+    pub(crate) duration_ms: u64,
+    /// Gives each renewal a new name, even if the clock is set back.
+    pub(crate) serial: u64,
+}
+
 /// The cluster id under which operators save snapshots manually. Servers have random cluster ids
 /// and only delete objects under their own, so these snapshots never expire.
 pub const MANUAL_CLUSTER_ID: u64 = 0;
@@ -108,6 +122,7 @@ pub const MANUAL_CLUSTER_ID: u64 = 0;
 /// The subdirectory for snapshots, below the directory of a cluster id.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const LOGS: &str = "logs";
+pub(crate) const LEASES: &str = "leases";
 
 /// 9999-12-30T21:59:59.999Z, the latest time that can be shown.
 const MAX_MS: i64 = 253_402_207_199_999;
@@ -229,6 +244,30 @@ impl Segment {
         };
         let is_range = segment.after < segment.last && segment.earliest <= segment.latest;
         (is_range && parts.next().is_none()).then_some(segment)
+    }
+}
+
+impl Lease {
+    pub(crate) fn name(&self) -> String {
+        let (term, time) = (self.term, time_text(self.time));
+        format!(
+            "lease.{term:016x}.{time}.{:x}.{:x}",
+            self.duration_ms, self.serial
+        )
+    }
+
+    /// Parses the name of an object; `None` if it isn't a lease's.
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let number = |text| u64::from_str_radix(text, 16).ok();
+        let ["lease", term, time, duration, serial] = Vec::from_iter(name.split('.'))[..] else {
+            return None;
+        };
+        Some(Self {
+            term: number(term)?,
+            time: parse_time(time)?,
+            duration_ms: number(duration)?,
+            serial: number(serial)?,
+        })
     }
 }
 

@@ -212,13 +212,15 @@ impl History {
     }
 
     /// Whether this history began after the end of another one, and with later zxids, as that of a
-    /// restored ensemble does (ADR 0030).
+    /// restored ensemble does (ADR 0030). A history hasn't ended while its servers run, however quiet.
     fn continues(&self, other: &Self) -> bool {
         let (Some(own), Some(end)) = (self.span(), other.chains().last().map(Chain::end_point))
         else {
             return true;
         };
-        own.from.zxid > end.zxid && own.from.time >= end.time
+        own.from.zxid > end.zxid
+            && own.from.time >= end.time
+            && Some(own.from.time) >= other.last_alive
     }
 }
 

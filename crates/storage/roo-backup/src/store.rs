@@ -21,7 +21,7 @@ use crate::catalogue::{Catalogue, History};
 use crate::directory::Directory;
 use crate::error::BackupError;
 use crate::location::{Credentials, Location};
-use crate::object::{Digest, Hasher, LOGS, SNAPSHOTS, Segment, Snapshot};
+use crate::object::{Digest, Hasher, LEASES, LOGS, Lease, SNAPSHOTS, Segment, Snapshot};
 use crate::storage::{Entry, Storage};
 
 /// Larger objects are uploaded and downloaded in parts of this size. Only one part is in memory at
@@ -150,6 +150,11 @@ impl Store {
                     let segment = Segment::parse(name, object.len);
                     catalogue.history_mut(cluster_id).segments.extend(segment);
                 }
+                LEASES => {
+                    let time = Lease::parse(name).map(|it| it.time);
+                    let history = catalogue.history_mut(cluster_id);
+                    history.last_alive = history.last_alive.max(time);
+                }
                 _ => {}
             }
         }
@@ -192,6 +197,28 @@ impl Store {
         let mut segments: Vec<_> = segments.try_collect().await?;
         segments.sort_by_key(|segment| (segment.after, segment.last));
         Ok(segments)
+    }
+
+    /// The leases of a cluster, in any order.
+    pub(crate) async fn leases(&self, cluster_id: u64) -> Result<Vec<Lease>, BackupError> {
+        let found = self.storage.list(&dir(cluster_id, LEASES), "");
+        let leases = found.try_filter_map(|object| ready(Ok(Lease::parse(object.name()))));
+        leases.try_collect().await
+    }
+
+    /// Writes the lease `new`, and then deletes the `old` ones.
+    pub(crate) async fn replace_leases(
+        &self,
+        cluster_id: u64,
+        old: &[Lease],
+        new: Lease,
+    ) -> Result<(), BackupError> {
+        let path = |lease: &Lease| object_path(cluster_id, LEASES, &lease.name());
+        self.storage
+            .put(&path(&new), Box::new(iter::empty()))
+            .await?;
+        let old = old.iter().filter(|it| **it != new).map(path).collect();
+        self.storage.delete(old).await.map(drop)
     }
 
     /// Uploads a segment.
@@ -297,7 +324,7 @@ impl Store {
     }
 }
 
-/// The directory with a cluster's snapshots or segments.
+/// The directory with one kind of a cluster's objects.
 fn dir(cluster_id: u64, kind: &str) -> String {
     format!("{cluster_id:016x}/{kind}")
 }

@@ -6,9 +6,13 @@
 //! meanwhile. Correctness doesn't depend on that: segments may overlap, and every object is valid
 //! by itself (ADR 0029).
 //!
+//! That only holds for the servers of one history. [`Uploader::hold_lease`] keeps out those that run
+//! on a copy of its files.
+//!
 //! A round can fail or be cancelled at any point. The next one continues from what the backup
 //! contains.
 
+mod lease;
 mod log;
 
 use std::path::PathBuf;
@@ -23,6 +27,8 @@ use roo_store::snapshot_file::looks_complete;
 use thiserror::Error;
 use tokio::task::{JoinHandle, spawn_blocking};
 
+pub use self::lease::Claim;
+use self::lease::LeaseWatch;
 use self::log::{Changes, LogSource};
 use crate::error::BackupError;
 use crate::object::{Segment, Snapshot, show_time};
@@ -45,6 +51,9 @@ pub struct RoundContext {
     pub wall: WallTime,
     /// The server's cluster id.
     pub cluster_id: u64,
+    /// Identifies the process that orders the writes, a leader or a standalone server. The members of
+    /// an ensemble agree on it, and a clone has another one.
+    pub term: u64,
     /// All transactions up to this one are committed and durable on this server.
     pub committed: Zxid,
     /// Whether the server is the leader or standalone, and so has every committed transaction.
@@ -103,6 +112,15 @@ pub enum UploadError {
         last: Zxid,
         /// The time of the change `last`.
         time: String,
+    },
+    /// Other servers with this cluster id use the backup.
+    #[error(
+        "{url} belongs to other servers that run on a copy of the same data, so nothing is saved. \
+         To begin a new backup, set backup.url to another location on every server"
+    )]
+    Taken {
+        /// The backup.
+        url: String,
     },
 }
 
@@ -167,6 +185,7 @@ pub struct Uploader {
     /// The snapshot upload in progress. It runs in the background, so that segments don't wait for
     /// it.
     upload: Option<SnapshotUpload>,
+    lease: LeaseWatch,
 }
 
 impl Uploader {
@@ -188,6 +207,7 @@ impl Uploader {
             state: None,
             divergence: None,
             upload: None,
+            lease: LeaseWatch::default(),
         }
     }
 
@@ -198,21 +218,9 @@ impl Uploader {
     /// If the storage or the disk fails; call this again later. If the backup has diverged from
     /// this server's history, every later call fails, too.
     pub async fn round(&mut self, context: &RoundContext) -> Result<Progress, UploadError> {
-        if let Some(divergence) = self
-            .divergence
-            .filter(|it| it.cluster_id == context.cluster_id)
-        {
-            return Err(self.divergence_error(divergence));
-        }
+        self.require_no_divergence(context)?;
         self.store.require_directory().await?;
-        let state = self
-            .state
-            .take()
-            .filter(|it| it.cluster_id == context.cluster_id);
-        let mut state = match state {
-            Some(state) => state,
-            None => self.load_state(context).await?,
-        };
+        let mut state = self.take_state(context).await?;
         let result = self.run_round(&mut state, context).await;
         let (saved, snapshot) = (state.saved, state.snapshots.last().map(|it| it.time));
         if self.divergence.is_none() {
@@ -231,6 +239,29 @@ impl Uploader {
     pub fn wants_snapshot(&self) -> Option<Zxid> {
         let state = self.state.as_ref().filter(|_| self.upload.is_none());
         state.and_then(|state| state.snapshot_due)
+    }
+
+    fn require_no_divergence(&self, context: &RoundContext) -> Result<(), UploadError> {
+        match self.divergence {
+            Some(it) if it.cluster_id == context.cluster_id => Err(self.divergence_error(it)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// What is known about the backup. Unless the caller puts it back, it's loaded again next time.
+    async fn take_state(&mut self, context: &RoundContext) -> Result<UploadState, UploadError> {
+        match self.state.take() {
+            Some(state) if state.cluster_id == context.cluster_id => Ok(state),
+            Some(_) | None => self.load_state(context).await,
+        }
+    }
+
+    /// Stops uploading, and forgets what is known about the backup.
+    fn forget_state(&mut self) {
+        self.state = None;
+        if let Some(upload) = self.upload.take() {
+            upload.abort();
+        }
     }
 
     /// Finds out what is saved already.
@@ -257,9 +288,7 @@ impl Uploader {
 
     /// Records a divergence, which stops all further uploads, and returns its error.
     fn stop_for_divergence(&mut self, history: u64, last: Zxid, time: WallTime) -> UploadError {
-        if let Some(upload) = self.upload.take() {
-            upload.abort();
-        }
+        self.forget_state();
         let divergence = Divergence {
             cluster_id: history,
             last,

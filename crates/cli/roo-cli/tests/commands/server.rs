@@ -17,6 +17,7 @@ mod lost_writes;
 mod origins;
 mod reload;
 mod scrubbing;
+mod shared_backups;
 mod slow_disk;
 mod stalled_disk;
 mod starting;

@@ -73,6 +73,7 @@ impl StorageWorker {
             self.cluster_id.stage();
         }
         self.store.persist_epoch(EpochFile::Current, epoch)?;
+        self.cluster_id.set_lineage(self.store.lineage());
         host.update_durable_log(|log| log.on_current_epoch(epoch));
         if let Some(start) = self.store.lineage().last_branch()
             && let Some(branch) = start.branch.filter(|_| start.epoch == epoch)

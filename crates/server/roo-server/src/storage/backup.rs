@@ -16,10 +16,12 @@ use std::time::Duration;
 
 use roo_backup::error::BackupError;
 use roo_backup::location::Location;
+use roo_backup::object::short_cluster_id;
 use roo_backup::store::Store;
-use roo_backup::upload::{self, Progress, RoundContext, UploadError, Uploader};
+use roo_backup::upload::{self, Claim, Progress, RoundContext, UploadError, Uploader};
 use roo_base::limits;
 use roo_base::log_limiter::LogLimiter;
+use roo_base::random::random;
 use roo_base::thread::spawn;
 use roo_config::ServerConfig;
 use roo_proto::ensemble::fingerprint;
@@ -45,6 +47,13 @@ const BACKUP_RETRY: Duration = Duration::from_secs(60);
 /// How long the backup waits for a snapshot before it requests another one, in ms.
 const BACKUP_SNAPSHOT_MS: u64 = 600_000;
 
+/// The limits for the time between two renewals of the lease, which is otherwise two intervals.
+const MIN_RENEWAL: Duration = Duration::from_secs(1);
+const MAX_RENEWAL: Duration = Duration::from_secs(10);
+
+/// How long a server that stops tries to end its lease.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The thread that uploads.
 pub(crate) struct BackupThread {
     pub shared: Arc<StorageContext>,
@@ -56,6 +65,8 @@ pub(crate) struct BackupThread {
 #[derive(Default)]
 struct UploadState {
     uploader: Option<Uploader>,
+    /// A random number: the [term](RoundContext::term) of this process if it's a standalone server.
+    standalone_term: u64,
     /// An earlier round's time and committed zxid. Once that zxid is saved, the backup is complete
     /// up to that time.
     checkpoint: Option<RoundContext>,
@@ -109,33 +120,118 @@ impl BackupThread {
                 return;
             }
         };
+        let mut upload = UploadState {
+            standalone_term: random(),
+            ..UploadState::default()
+        };
         runtime.block_on(async {
             tokio::select! {
                 biased;
                 _ = stop => {}
-                () = self.work(location) => {}
+                () = self.work(location, &mut upload) => {}
             }
+            self.release_lease(&mut upload).await;
         });
         // A storage that hangs must not keep the server from stopping.
         runtime.shutdown_background();
     }
 
-    async fn work(&self, location: &Location) {
-        let mut upload = UploadState::default();
+    async fn work(&self, location: &Location, upload: &mut UploadState) {
         loop {
             let mut wait = self.config.backup.interval;
-            if let Some(context) = self.round_context() {
-                match self.round(&context, location, &mut upload).await {
+            if let Some(context) = self.round_context(upload) {
+                match self.round(&context, location, upload).await {
                     Ok(has_more) => {
-                        self.on_success(location, &mut upload);
+                        self.on_success(location, upload);
                         if has_more {
-                            wait = self.pacing_delay(&context, &upload);
+                            wait = self.pacing_delay(&context, upload);
                         }
                     }
-                    Err(error) => wait = self.on_failure(&error, &mut upload),
+                    Err(error) => wait = self.on_failure(&error, upload),
                 }
             }
-            tokio::time::sleep(wait).await;
+            self.pause(wait, location, upload).await;
+        }
+    }
+
+    /// Waits, and keeps the lease meanwhile.
+    async fn pause(&self, mut wait: Duration, location: &Location, upload: &mut UploadState) {
+        let step = self.renewal() / 2;
+        while wait > step {
+            tokio::time::sleep(step).await;
+            wait -= step;
+            if let Some(context) = self.round_context(upload)
+                && let Some(uploader) = &mut upload.uploader
+                && let Err(error) = self.hold_lease(&context, location, uploader).await
+            {
+                // The next round reports a problem that lasts.
+                let _ = self.give_way(error);
+            }
+        }
+        tokio::time::sleep(wait).await;
+    }
+
+    fn renewal(&self) -> Duration {
+        let interval = self.config.backup.interval;
+        interval.saturating_mul(2).clamp(MIN_RENEWAL, MAX_RENEWAL)
+    }
+
+    /// Returns whether this server may write to the backup, and then records that it does.
+    async fn hold_lease(
+        &self,
+        context: &RoundContext,
+        location: &Location,
+        uploader: &mut Uploader,
+    ) -> Result<bool, UploadError> {
+        let meta = self.shared.ensemble.cluster_id.meta();
+        let (cluster, name) = (meta.get().cluster, Some(location.to_string()));
+        // A clone can't know every name of its ancestors' backups, so it trusts only its own.
+        let is_clone_elsewhere = cluster.id.original_backup.is_some() && cluster.backup != name;
+        let claim = Claim {
+            renewal_ms: self.renewal().as_millis().try_into().unwrap_or_default(),
+            may_take_over: !cluster.is_backup_foreign && !is_clone_elsewhere,
+        };
+        let is_held = uploader.hold_lease(context, claim).await?;
+        if is_held && (cluster.backup != name || cluster.is_backup_foreign) {
+            meta.change(|it| (it.cluster.backup, it.cluster.is_backup_foreign) = (name, false));
+            meta.save()?;
+        }
+        Ok(is_held)
+    }
+
+    /// Leaves the backup to another history, if `error` shows one. Succeeds if this server can go on with
+    /// a backup of its own, which takes a new cluster id.
+    fn give_way(&self, error: UploadError) -> Result<(), UploadError> {
+        let (UploadError::Taken { url } | UploadError::Divergence { url, .. }) = &error else {
+            return Err(error);
+        };
+        let cluster_id = &self.shared.ensemble.cluster_id;
+        if cluster_id.meta().get().cluster.was_member {
+            // Remember it: the others may be down when this server next looks, and its log may no longer
+            // show the difference.
+            cluster_id
+                .meta()
+                .change(|it| it.cluster.is_backup_foreign = true);
+            cluster_id.save()?;
+            return Err(error);
+        }
+        let old = short_cluster_id(cluster_id.id());
+        cluster_id.replace_id(random());
+        tracing::warn!(
+            "another copy of this server's data has continued its backup, ensemble {old} in {url}. \
+             This server leaves that as it is, and saves its changes there as ensemble {}",
+            short_cluster_id(cluster_id.id())
+        );
+        Ok(cluster_id.save()?)
+    }
+
+    async fn release_lease(&self, upload: &mut UploadState) {
+        if self.config.ensemble.is_none()
+            && let Some(context) = self.round_context(upload)
+            && let Some(uploader) = &mut upload.uploader
+        {
+            // If this fails, the next start waits until the lease has expired.
+            let _ = tokio::time::timeout(RELEASE_TIMEOUT, uploader.release_lease(&context)).await;
         }
     }
 
@@ -197,10 +293,17 @@ impl BackupThread {
             Some(uploader) => uploader,
             none => none.insert(self.uploader(location).await?),
         };
-        let progress = uploader.round(context).await;
+        let progress = match self.hold_lease(context, location, uploader).await {
+            Ok(true) => uploader.round(context).await,
+            Ok(false) => return Ok(false),
+            Err(error) => Err(error),
+        };
         let wanted = uploader.wants_snapshot();
         self.ask_for_snapshot(context, wanted, upload);
-        let progress = progress?;
+        let progress = match progress {
+            Ok(progress) => progress,
+            Err(error) => return self.give_way(error).map(|()| false),
+        };
         self.record_progress(context, &progress, upload);
         Ok(progress.uploaded > 0 && progress.saved < context.committed)
     }
@@ -226,21 +329,21 @@ impl BackupThread {
             Store::open_for_server(&destination, &store_settings.credentials()?, was_used)
         });
         let store = opened.await.map_err(BackupError::from)??;
-        meta.change(|meta| meta.cluster.backup = name);
-        meta.save()?;
         let (disk, dir) = (Arc::clone(&self.shared.disk), &self.shared.dir);
         let (retention, max_record) = (settings.retention.clone(), self.config.max_record_bytes());
         Ok(Uploader::new(store, disk, dir, retention, max_record))
     }
 
     /// The inputs for a round; `None` while the server doesn't know what is committed.
-    fn round_context(&self) -> Option<RoundContext> {
+    fn round_context(&self, upload: &UploadState) -> Option<RoundContext> {
         let shared = &self.shared;
         let (now, wall) = (shared.clock.now(), shared.clock.wall());
         let before = *shared.ensemble.role.lock();
-        let leader = match before.0 {
-            Role::Standalone | Role::Leading { .. } => None,
-            Role::Learning { leader, .. } => Some(leader),
+        let term_of = |epoch| shared.ensemble.cluster_id.term(epoch);
+        let (leader, term) = match before.0 {
+            Role::Standalone => (None, upload.standalone_term),
+            Role::Leading { epoch } => (None, term_of(epoch)),
+            Role::Learning { leader, epoch, .. } => (Some(leader), term_of(epoch)),
             Role::Looking | Role::ReadOnly => return None,
         };
         let state = shared.backup.as_ref()?;
@@ -253,6 +356,7 @@ impl BackupThread {
             now,
             wall,
             cluster_id,
+            term,
             committed: applied.min(durable),
             is_proposer: leader.is_none(),
             rank: self.rank(leader),

@@ -34,6 +34,7 @@ fn catalogue(id: u64, snapshots: Vec<Snapshot>, segments: Vec<Segment>) -> Catal
         id,
         snapshots,
         segments,
+        last_alive: None,
     });
     catalogue.sort();
     catalogue
@@ -113,6 +114,20 @@ fn a_restored_ensemble_has_its_own_history() {
     assert_eq!(history(Moment::Time(WallTime(5700))), 3);
     assert_eq!(history(Moment::Zxid(Zxid(1045))), 3);
     assert_eq!(history(Moment::Zxid(Zxid(80))), 7);
+}
+
+#[test]
+fn a_test_ensemble_does_not_pass_for_the_successor_of_a_quiet_one() {
+    let mut catalogue = catalogue(7, vec![snapshot(0, 1000)], vec![segment(0, 90, 1100, 5000)]);
+    catalogue
+        .history_mut(3)
+        .snapshots
+        .push(snapshot(1040, 5500));
+    catalogue.history_mut(7).last_alive = Some(WallTime(5400));
+    assert_eq!(catalogue.plan(Moment::Latest).unwrap().cluster_id, 3);
+    catalogue.history_mut(7).last_alive = Some(WallTime(5600));
+    let error = catalogue.plan(Moment::Latest).unwrap_err();
+    assert!(matches!(error, PlanError::Ambiguous { .. }), "{error}");
 }
 
 #[test]

@@ -22,6 +22,8 @@ use crate::storage::{Entry, Listing, Parts, Storage};
 use crate::store::object_path;
 use crate::write::tests::payload;
 
+mod leases;
+
 const HISTORY: u64 = 7;
 const MAX: usize = 1 << 20;
 
@@ -177,6 +179,7 @@ impl TestServer {
             now: Time(now_ms),
             wall: WallTime(self.committed * 1000),
             cluster_id: HISTORY,
+            term: 1,
             committed: Zxid(self.committed),
             is_proposer: rank == 0,
             rank,

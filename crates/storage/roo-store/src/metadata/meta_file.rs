@@ -42,6 +42,8 @@ pub struct ClusterRecord {
     pub was_member: bool,
     /// Where this server last saved a continuous backup.
     pub backup: Option<String>,
+    /// Whether this server has found another history in its backup, and hasn't held a lease since.
+    pub is_backup_foreign: bool,
 }
 
 impl ClusterRecord {
@@ -64,6 +66,7 @@ impl ClusterRecord {
             was_standalone: fields.is_set("alone"),
             was_member: fields.is_set("was_member"),
             backup: text("backup"),
+            is_backup_foreign: fields.is_set("foreign_backup"),
         })
     }
 }
@@ -76,6 +79,9 @@ impl fmt::Display for ClusterRecord {
         writeln!(f, "original={}", self.id.is_original)?;
         if let Some(location) = self.id.original_backup {
             writeln!(f, "original_backup={location:x}")?;
+        }
+        if self.is_backup_foreign {
+            writeln!(f, "foreign_backup=true")?;
         }
         writeln!(f, "alone={}", self.was_standalone)?;
         writeln!(f, "was_member={}", self.was_member)?;
@@ -135,6 +141,7 @@ impl Meta {
                 was_standalone: false,
                 was_member: false,
                 backup: None,
+                is_backup_foreign: false,
             },
             since_ms: now.0,
             newest_inherited_file: newest,

@@ -8,8 +8,8 @@ use std::path::Path;
 use super::origins::list;
 use super::slow_disk::prepare;
 use super::starting::assert_refused;
-use crate::support::process::{Server, configure, configured};
-use crate::support::{copy, file_names, paths_below};
+use crate::support::process::{Server, configure, configured, roo};
+use crate::support::{Output, command, copy, file_names, paths_below};
 
 /// Starts the server, creates a node, and stops the server.
 pub(crate) fn create(dir: &Path, path: &str) {
@@ -167,7 +167,8 @@ fn without_an_autopurge_key_a_node_that_was_deleted_today_stays_in_the_files() {
     let dir = configured("preAllocSize=64\n");
     create(dir.path(), "/precious");
     let server = Server::of(dir.path());
-    server.session().delete("/precious").unwrap();
+    let address = server.address.to_string();
+    Output::of(&mut command(&address, dir.path(), &["delete", "/precious"])).assert_code(0);
     server.stop();
     // Each start takes a snapshot, and purges.
     for number in 0..6 {
