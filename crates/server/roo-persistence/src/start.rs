@@ -168,7 +168,6 @@ impl Startup {
             .member
             .as_ref()
             .filter(|_| self.on_damage != OnDamage::Refuse);
-        let had_data = self.plan.had_state;
         cluster_id::log_inherited_files(disk, dir, &self.plan.meta, config, now)?;
         // A standalone server applies its whole log. So does a member that may serve reads without a
         // leader.
@@ -187,6 +186,11 @@ impl Startup {
             date: file_timestamp(now),
         };
         let has_initialize_file = dir.has_initialize(disk)?;
+        // A member gets its data back from the others. A standalone server would serve an empty tree.
+        let is_only_copy = !self.plan.meta.cluster.was_member;
+        if self.plan.is_emptied && is_only_copy && config.creates_database && !has_initialize_file {
+            self.plan.refuse_unless_forced(emptied(dir))?;
+        }
         self.plan.kept_upto = kept_upto(&self.plan.meta, config.purge);
         let (store, mut opened) = recovery::open(&self.disk, dir, &settings, self.plan, loader)?;
         if let (Some(error), OnDamage::Accept) = (&opened.needs_space, self.on_damage) {
@@ -199,13 +203,6 @@ impl Startup {
             has_initialize_file || (member.is_some() && opened.recovering.is_none());
         if is_fresh(&opened) && !config.creates_database && !may_start_empty {
             return Err(unexpectedly_empty(dir, config));
-        }
-        if is_fresh(&opened) && had_data && config.member.is_none() {
-            tracing::warn!(
-                "{} is empty, although a server has used it: starting without data. Set \
-                 db.autocreate=false to prevent this",
-                dir.snapshots.display()
-            );
         }
         Ok(LoadedNode {
             disk: self.disk,
@@ -519,6 +516,17 @@ fn log_findings(opened: &mut OpenReport, disk: &dyn Disk) {
 
 const fn is_fresh(opened: &OpenReport) -> bool {
     opened.snapshot.is_none() && opened.replayed.records == 0 && opened.recovery_reasons.is_empty()
+}
+
+// Compat: C-19 in differences.md: Apache's server would start without data.
+fn emptied(dir: &DataDir) -> StoreError {
+    StoreError::Layout {
+        path: dir.snapshots.clone(),
+        what: "it's empty, although a server has kept its data here".into(),
+        advice: "mount its disk, or restore a backup; to start without data, create a file named \
+                 initialize in dataDir"
+            .into(),
+    }
 }
 
 // Compat: C-19 in differences.md: Apache's server would start at zxid -1.

@@ -97,6 +97,11 @@ impl Files {
         self.meta().map_or(self.meta.is_err(), |it| it.has_state)
     }
 
+    fn is_emptied(&self) -> bool {
+        let has_files = !matches!(self.state, Ok(None)) || self.layout.newest.is_some();
+        self.was_used && self.had_state() && !has_files
+    }
+
     /// Whether `version-2` is a different directory than at the last start.
     fn has_moved(&self) -> bool {
         self.meta().is_some_and(|it| it.file_id != self.dir_id)
@@ -173,7 +178,9 @@ pub struct StartPlan {
     pub(super) origin: Origin,
     pub(super) mode: Mode,
     /// Whether a RooKeeper server has used the directory, according to `roo.meta`.
-    pub had_state: bool,
+    had_state: bool,
+    /// Whether a server has run here, and its snapshots, logs and `roo.state` are all gone.
+    pub is_emptied: bool,
     /// Whether the server may belong to an ensemble, although neither `roo.meta` nor `roo.state`
     /// records one.
     pub has_lost_membership: bool,
@@ -237,6 +244,7 @@ impl StartPlan {
                 Mode::Normal
             },
             had_state: files.had_state(),
+            is_emptied: files.is_emptied(),
             has_lost_membership: has_lost_both || has_lost_earlier,
             forgets_dynamic_config: false,
             kept_upto: None,

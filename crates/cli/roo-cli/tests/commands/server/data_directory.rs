@@ -46,6 +46,32 @@ fn an_unmounted_log_disk_prevents_the_start_and_loses_nothing() {
 }
 
 #[test]
+fn a_standalone_server_whose_files_are_gone_only_starts_empty_on_an_operators_order() {
+    let dir = configured("");
+    let (files, away) = (dir.path().join("data/version-2"), dir.path().join("away"));
+    create(dir.path(), "/a");
+    fs::rename(&files, &away).unwrap();
+    for _ in 0..2 {
+        assert_refused(dir.path(), &["it's empty", "initialize"]);
+    }
+    fs::remove_dir_all(&files).unwrap();
+    fs::rename(&away, &files).unwrap();
+    assert_has(dir.path(), "/a");
+
+    fs::remove_dir_all(&files).unwrap();
+    fs::write(dir.path().join("data/initialize"), "").unwrap();
+    create(dir.path(), "/a");
+    fs::remove_dir_all(&files).unwrap();
+    let mut recover = roo();
+    recover.args(["recover", "--accept-data-loss"]);
+    Output::of(recover.arg(dir.path().join("zoo.cfg"))).assert_code(0);
+    create(dir.path(), "/a");
+    // Nothing is left that a new server could be mistaken about.
+    fs::remove_dir_all(dir.path().join("data")).unwrap();
+    create(dir.path(), "/a");
+}
+
+#[test]
 fn only_logs_that_begin_with_the_first_transaction_need_no_snapshot() {
     let dir = configured("");
     create(dir.path(), "/a");
