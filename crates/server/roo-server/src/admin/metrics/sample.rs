@@ -3,6 +3,7 @@
 //! Metrics are needed most when something is stuck, so nothing here waits for long. A value that
 //! isn't available in time is omitted, or replaced by the last known one.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
@@ -61,15 +62,15 @@ pub(super) struct Tree {
     pub(super) memory: TreeMemory,
     pub(super) longest_sequence: u64,
     pub(super) sessions: usize,
-    /// Sorted by path.
     pub(super) quotas: Vec<Quota>,
+    /// The label of each path that has a quota or limits for a tenant.
+    labels: BTreeMap<String, String>,
     /// Whether everybody may list the top-level nodes.
     is_root_public: bool,
 }
 
 /// A node with a quota. Limits are -1 if they aren't set.
 pub(super) struct Quota {
-    path: String,
     /// The path, or a substitute if ACLs hide it.
     label: String,
     pub(super) max_bytes: i64,
@@ -141,9 +142,7 @@ impl<'a> MetricsSample<'a> {
             return Some(tenant.name.clone());
         }
         let (prefix, path) = tenant.name.split_at(tenant.name.find('/')?);
-        let quotas = &self.tree.as_ref()?.quotas;
-        let at = quotas.binary_search_by(|it| it.path.as_str().cmp(path));
-        Some(format!("{prefix}{}", quotas.get(at.ok()?)?.label))
+        Some(format!("{prefix}{}", self.tree.as_ref()?.labels.get(path)?))
     }
 
     /// The file systems of the data directories.
@@ -255,12 +254,18 @@ fn protected_label(state: &State, path: &str, number: usize) -> Option<String> {
 }
 
 fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
+    let tenants = shared.clients.tenants.current();
     let state = shared.state.read_within(SAMPLE_TIMEOUT)?;
-    let quota = |(number, (path, limits, usage)): (usize, (&str, StatsTrack, StatsTrack))| {
+    let mut labels = BTreeMap::new();
+    let mut label = |path: &str| {
+        let number = labels.len();
+        let new = || protected_label(&state, path, number).unwrap_or_else(|| path.to_owned());
+        labels.entry(path.to_owned()).or_insert_with(new).clone()
+    };
+    let quota = |(path, limits, usage): (&str, StatsTrack, StatsTrack)| {
         let hard_or_soft = |hard: i64, soft: i64| if hard >= 0 { hard } else { soft };
         Quota {
-            label: protected_label(&state, path, number).unwrap_or_else(|| path.to_owned()),
-            path: path.to_owned(),
+            label: label(path),
             max_bytes: hard_or_soft(limits.bytes_hard_limit(), limits.bytes()),
             bytes: usage.bytes(),
             max_count: hard_or_soft(limits.count_hard_limit(), limits.count()),
@@ -269,6 +274,13 @@ fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
             ephemerals: state.ephemerals_in(path),
         }
     };
+    let quotas = state.quota_usages().map(quota).collect();
+    // Limits on requests and watches work without the node for a quota's counts.
+    for tenant in tenants.iter().filter(|it| it.client.is_none()) {
+        if let Some(at) = tenant.name.find('/') {
+            label(&tenant.name[at..]);
+        }
+    }
     Some(Tree {
         nodes: state.tree.node_count() + 1,
         ephemerals: state.ephemeral_count(),
@@ -279,7 +291,8 @@ fn tree(shared: &Shared, config: &ServerConfig) -> Option<Tree> {
             .longest_sequence()
             .map_or(0, |(_, used)| used.into()),
         sessions: state.sessions().len(),
-        quotas: state.quota_usages().enumerate().map(quota).collect(),
+        quotas,
+        labels,
         is_root_public: is_public(&state, "/"),
     })
 }
