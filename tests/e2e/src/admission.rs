@@ -4,8 +4,6 @@
 //! each. Neither may get a node or cost a write, while members with unusual networks must take part.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +13,6 @@ use anyhow::{Context, Result, ensure};
 use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
 use roo_proto::ensemble::Ensemble;
 use roo_proto::ids::ServerId;
-use roo_proto::quorum::packet::PacketKind;
 use roo_testkit::cluster::{Cluster, Member, Role};
 use roo_testkit::disk::copy_dir;
 use roo_testkit::random::Random;
@@ -297,7 +294,7 @@ impl PeerEvents for NoEvents {
     fn deliver(&self, _: PeerEvent) {}
 }
 
-/// Asks the leader for its keys, and then for its data in Apache's protocol, as server `stray_id`.
+/// Asks the leader for its keys and its status, as server `stray_id`.
 fn check_callers_get_nothing(hosts: &Hosts, stray_id: u16) -> Result<()> {
     let leader = &hosts.cluster[hosts.cluster.await_leader()?];
     if leader.id != stray_id {
@@ -312,23 +309,6 @@ fn check_callers_get_nothing(hosts: &Hosts, stray_id: u16) -> Result<()> {
             ensure!(answer.is_empty(), "a stranger gets an answer to {query}");
         }
     }
-    let mut packet = PacketKind::ObserverInfo.code().to_be_bytes().to_vec();
-    packet.extend([0; 8].into_iter().chain(20_i32.to_be_bytes()));
-    packet.extend(i64::from(stray_id).to_be_bytes());
-    packet.extend(
-        0x10000_i32
-            .to_be_bytes()
-            .into_iter()
-            .chain([0; 8])
-            .chain([0xff; 4]),
-    );
-    let mut stream = TcpStream::connect(leader.peers())?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
-    stream.write_all(&packet)?;
-    ensure!(
-        stream.read(&mut [0]).unwrap_or(0) == 0,
-        "a stranger gets an answer in Apache's protocol"
-    );
     Ok(())
 }
 

@@ -78,11 +78,12 @@ pub fn run(options: Options, is_verbose: bool) -> Verdict {
         };
         run.begin();
         run.start_others();
+        run.await_service("a new write", &Vec::from_iter(MEMBERS));
+        let first_new = run.acknowledged.len();
         run.restart_members();
-        run.check_others();
+        run.check_others(first_new);
         if others == Others::OneTwin {
-            run.world.crash(0);
-            run.await_service("the replacement", &[1, 2, OTHERS.start]);
+            run.replace_member();
         }
         run.world
     })
@@ -175,16 +176,36 @@ impl Run {
         }
     }
 
-    fn check_others(&mut self) {
+    /// The twin replaces its original. One that was only paused steps back, and can return later.
+    fn replace_member(&mut self) {
+        let (twin, is_paused) = (OTHERS.start, self.world.rng.chance(500));
+        match is_paused {
+            true => self.world.servers[0].paused = true,
+            false => self.world.crash(0),
+        }
+        self.await_service("the replacement", &[1, 2, twin]);
+        if is_paused {
+            self.world.resume(0);
+            self.run_until("the original's retreat", |world| {
+                world.transports[0].own.standing() == Standing::Waiting
+            });
+            self.world.crash(twin);
+            self.await_service("the original's return", &Vec::from_iter(MEMBERS));
+        }
+    }
+
+    /// Checks that no other process has a write from position `first` on.
+    fn check_others(&mut self, first: usize) {
         let world = &mut self.world;
-        let latest = self.acknowledged.last();
+        let written = self.acknowledged.get(first..).unwrap_or_default();
         for other in OTHERS
             .filter(|at| world.servers[*at].is_up())
             .collect::<Vec<_>>()
         {
             let standing = world.transports[other].own.standing();
             let is_twin = matches!(self.others, Others::Twins | Others::OneTwin);
-            if latest.is_some_and(|it| world.servers[other].log.contains(it)) {
+            let last = world.servers[other].log.last();
+            if last.is_some_and(|it| written.contains(it)) {
                 world.break_rule(
                     "admission",
                     format!("process {other} has received the data"),

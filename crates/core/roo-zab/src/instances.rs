@@ -80,7 +80,8 @@ impl Answer {
 /// firewall, the caller must have connected from it. Apache's servers have no [`ProcessId`].
 #[must_use]
 pub fn vouches(caller: Option<ProcessId>, answers: &[Answer], is_source: bool) -> bool {
-    answers.iter().any(|it| Some(it.process) == caller) || (is_source && answers.is_empty())
+    let is_caller = |it: &Answer| Some(it.process) == caller && it.standing != Standing::Waiting;
+    answers.iter().any(is_caller) || (is_source && answers.is_empty())
 }
 
 /// What is known about a caller's claim to a member's id.
@@ -178,10 +179,10 @@ impl Claimants {
 #[derive(Clone, Debug)]
 pub struct OwnClaim {
     id: ServerId,
+    /// Never [`Standing::Serving`], which `is_serving` decides.
     standing: Standing,
+    is_serving: bool,
     is_intact: bool,
-    /// A process that has served never steps back.
-    has_served: bool,
     /// When a waiting process last heard of the one that has its id.
     other_seen_at: Time,
 }
@@ -192,15 +193,18 @@ impl OwnClaim {
         Self {
             id,
             standing: Standing::Starting,
+            is_serving: false,
             is_intact,
-            has_served: false,
             other_seen_at: Time(0),
         }
     }
 
     #[must_use]
     pub const fn standing(&self) -> Standing {
-        self.standing
+        match self.standing {
+            Standing::Looking if self.is_serving => Standing::Serving,
+            standing => standing,
+        }
     }
 
     #[must_use]
@@ -208,27 +212,16 @@ impl OwnClaim {
         self.is_intact
     }
 
-    #[must_use]
-    pub const fn has_served(&self) -> bool {
-        self.has_served
-    }
-
     /// Notes the state of this server's replica.
-    pub fn set_state(&mut self, is_serving: bool, is_intact: bool) {
-        self.is_intact = is_intact;
-        if self.standing >= Standing::Looking {
-            self.has_served |= is_serving;
-            self.standing = match is_serving {
-                true => Standing::Serving,
-                false => Standing::Looking,
-            };
-        }
+    pub const fn set_state(&mut self, is_serving: bool, is_intact: bool) {
+        (self.is_serving, self.is_intact) = (is_serving, is_intact);
     }
 
     /// Notes that a member has judged this process to be a [`Claim::Twin`]. In a container, that is often
-    /// the only evidence, because its own name resolves to itself alone.
+    /// the only evidence, because its own name resolves to itself alone. An original that was replaced
+    /// while it was cut off steps back in this way, too.
     pub const fn on_refused_as_twin(&mut self, now: Time) {
-        if !self.has_served {
+        if !self.is_serving {
             (self.standing, self.other_seen_at) = (Standing::Waiting, now);
         }
     }

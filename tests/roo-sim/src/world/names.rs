@@ -170,7 +170,7 @@ impl World {
             let is_same = self.transports[holder].instance == instance;
             if !is_same || !self.is_heard(server, holder) || !self.can_ask(server, holder) {
                 self.drop_holder(server, peer);
-            } else if !it.own.has_served() {
+            } else if it.own.standing() == Standing::Looking {
                 self.probe(server, peer);
             }
         } else if let Some(holder) = self.open_stream(server, peer) {

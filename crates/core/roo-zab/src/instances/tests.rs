@@ -55,6 +55,8 @@ fn an_address_vouches_for_the_process_that_answers_there_or_else_for_its_own_cal
         ..process(1)
     };
     assert!(vouches(Some(process(1)), &answers, false));
+    let waiting = [intact(1, Standing::Waiting)];
+    assert!(!vouches(Some(process(1)), &waiting, true));
     for caller in [Some(process(2)), Some(impostor), None] {
         assert!(!vouches(caller, &answers, true), "{caller:?}");
         assert!(vouches(caller, &[], true) && !vouches(caller, &[], false));
@@ -133,13 +135,16 @@ fn of_two_processes_that_start_together_only_one_takes_part() {
 }
 
 #[test]
-fn a_process_that_has_served_never_waits() {
+fn a_process_steps_back_unless_it_serves() {
     let mut own = OwnClaim::new(ServerId(1), true);
-    own.on_own_name(Time(0), 5, &[], OURS);
+    // An only voter leads before it has asked its own name.
     own.set_state(true, true);
+    own.on_own_name(Time(0), 5, &[], OURS);
+    own.on_refused_as_twin(Time(0));
+    assert_eq!(own.standing(), Standing::Serving);
     own.set_state(false, true);
     own.on_refused_as_twin(Time(0));
-    assert_eq!(own.standing(), Standing::Looking);
+    assert_eq!(own.standing(), Standing::Waiting);
 }
 
 #[test]

@@ -196,12 +196,16 @@ impl Acceptor {
     /// Checks whether the caller's id belongs to another process. If it seems so, probes the
     /// member's address, because that may have changed.
     fn check_claim(&self, their_hello: &Hello) -> Claim {
-        // Queries change nothing. Probes use them, and must not cause further probes.
-        if their_hello.purpose == Purpose::Query {
-            return Claim::Uncontested;
-        }
         let (member, caller) = (their_hello.from, their_hello.caller());
         let claim = self.shared.instances.check(member, caller);
+        // Probes are queries, and must not cause further probes. A query replaces no stream, and its
+        // caller's address is checked later, which only a twin would pass wrongly.
+        if their_hello.purpose == Purpose::Query {
+            return match claim {
+                Claim::Twin => Claim::Twin,
+                _ => Claim::Uncontested,
+            };
+        }
         if claim != Claim::Uncontested {
             probe(&self.shared, member, Some(caller));
         }

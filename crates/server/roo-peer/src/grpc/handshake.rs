@@ -253,13 +253,17 @@ pub(crate) fn unproven_caller_text(
     line.extend(applicant.is_observer.then_some(":observer"));
     let (why, command) = match is_member {
         true => (
-            "it doesn't answer at the address in that server's line",
+            "it doesn't answer at the address in that server's line. If that is a name, check what it \
+             resolves to here. If the server has moved",
             format!("replace {}", id.0),
         ),
-        false => ("no member lists it at that address", "add".to_owned()),
+        false => (
+            "no member lists it at that address. If it belongs to this ensemble",
+            "add".to_owned(),
+        ),
     };
     format!(
-        "server {0} at {1} waits, and gets no data, because {why}. If it belongs to this ensemble, \
+        "server {0} at {1} waits, and gets no data, because {why}, \
          run `roo member {command} '{0}={line}'`, or give all servers a shared secret; otherwise stop it",
         id.0,
         from.ip().to_canonical()

@@ -3,13 +3,16 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use roo_proto::ensemble::{Member, MemberRole, is_wildcard};
 use roo_proto::ids::ServerId;
 use roo_zab::instances::{Answer, ProcessId, Standing, vouches};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::dial::ask;
+use crate::limits::CONNECTION_ATTEMPT_DELAY;
 use crate::transport::Shared;
 use crate::transport::admission::{Claimant, comes_from_member, is_among};
 use crate::transport::dial::{Connection, Reached, connect_all, connect_to, resolve};
@@ -32,8 +35,10 @@ pub(super) async fn connect(
         ));
     }
     let first = reached.connections[0].target.clone();
-    let survey = ask_all(shared, id, member, reached).await;
     let own = shared.local.lock().cluster_id;
+    // A paused twin accepts connections, and would hold up every dial.
+    let is_member = |it: &Answer| it.standing == Standing::Serving && !it.is_foreign(own);
+    let survey = ask_all(shared, (id, member), reached, is_member).await;
     let chosen = shared.instances.choose(id, &survey, None, own);
     // Without a candidate, the handshake reports what is wrong.
     let rank = |it: &Answer| (Some(it.process) == chosen, it.standing >= Standing::Looking);
@@ -45,10 +50,16 @@ pub(super) async fn connect(
 /// Asks all addresses of a `server.N` line.
 pub(crate) async fn survey(shared: &Arc<Shared>, id: ServerId, member: &Member) -> Survey {
     let reached = connect_all(shared, id, &member.addresses, None).await;
-    ask_all(shared, id, member, reached).await
+    ask_all(shared, (id, member), reached, |_| false).await
 }
 
-async fn ask_all(shared: &Arc<Shared>, id: ServerId, member: &Member, reached: Reached) -> Survey {
+/// After an answer that `suffices`, the others only get a moment.
+async fn ask_all(
+    shared: &Arc<Shared>,
+    (id, member): (ServerId, &Member),
+    reached: Reached,
+    suffices: impl Fn(&Answer) -> bool,
+) -> Survey {
     let mut probes = JoinSet::new();
     for connection in reached.connections {
         let (shared, member) = (Arc::clone(shared), member.clone());
@@ -57,9 +68,18 @@ async fn ask_all(shared: &Arc<Shared>, id: ServerId, member: &Member, reached: R
             Some((target, ask(&shared, (id, &member), connection).await?))
         });
     }
+    let (mut answers, mut patience) = (Vec::new(), Duration::MAX);
+    while let Ok(Some(asked)) = timeout(patience, probes.join_next()).await {
+        if let Ok(Some((target, answer))) = asked {
+            if suffices(&answer) {
+                patience = CONNECTION_ATTEMPT_DELAY;
+            }
+            answers.push((target, answer));
+        }
+    }
     Survey {
         resolved: reached.resolved,
-        answers: probes.join_all().await.into_iter().flatten().collect(),
+        answers,
     }
 }
 

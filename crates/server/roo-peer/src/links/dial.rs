@@ -30,7 +30,8 @@ pub(super) async fn dial_link(shared: Arc<Shared>, link: Arc<Link>) {
         () = shared.stop.cancelled() => false,
         is_apache = is_apache(&shared, link.peer) => is_apache,
     };
-    if is_apache {
+    // A gRPC dial reports why a waiting process opens no link.
+    if is_apache && shared.instances.has_joined().await {
         apache::link::dial(&shared, &link).await;
     } else {
         grpc::link::dial(&shared, &link).await;

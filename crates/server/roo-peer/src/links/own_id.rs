@@ -16,18 +16,19 @@ use crate::transport::Shared;
 use crate::transport::dial::resolve;
 use crate::transport::instances::Instance;
 
-/// Begins to watch, once the peer port is bound. That ends when this server first serves.
+/// Begins to watch, once the peer port is bound.
 pub(super) fn watch(shared: &Arc<Shared>) {
     let (shared, stop) = (Arc::clone(shared), shared.stop.clone());
     shared
         .tasks
         .clone()
         .spawn(stop.run_until_cancelled_owned(async move {
-            while !shared.instances.own().has_served() {
+            loop {
                 match shared.instances.own().standing() {
                     Standing::Starting => ask_own_name(&shared).await,
                     Standing::Waiting => ask_all_names(&shared).await,
-                    Standing::Looking | Standing::Serving => choose_again(&shared).await,
+                    Standing::Looking => choose_again(&shared).await,
+                    Standing::Serving => shared.instances.stops_serving().await,
                 }
                 sleep(BACK_OFF_MIN).await;
             }

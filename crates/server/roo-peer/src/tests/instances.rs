@@ -66,6 +66,20 @@ fn a_twin_waits_and_never_replaces_the_original() {
     );
 }
 
+#[test]
+fn a_paused_twin_does_not_hold_up_a_dial() {
+    let mut patient = parameters(1);
+    patient.handshake_timeout = Duration::from_secs(3600);
+    let [one, two] = [start(patient), start(with_joiners(parameters(2)))];
+    two.links.set_state(true, true);
+    let paused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut all = members(&[&one, &two]);
+    let addresses = &mut all.members.get_mut(&ServerId(2)).unwrap().addresses;
+    addresses.push(loopback(paused.local_addr().unwrap().port(), None));
+    one.links.set_ensemble(&all);
+    reachable(&one, 2);
+}
+
 /// Opens a link from `caller` to `leader`, and asks whether `listed` vouches for it.
 fn is_vouched(leader: &Server, caller: &Server, id: u64, listed: PeerAddress) -> bool {
     caller.links.open(LinkId(id), leader.id);

@@ -137,6 +137,12 @@ impl Instances {
         decided.is_ok_and(|it| it.standing() != Standing::Waiting)
     }
 
+    pub(crate) async fn stops_serving(&self) {
+        let mut own = self.own.subscribe();
+        // Can't fail: `self` has the sender.
+        let _ = own.wait_for(|it| it.standing() != Standing::Serving).await;
+    }
+
     /// The process to which this server has dialled a stream that is still open, and where.
     pub(crate) fn holder(&self, member: ServerId) -> Option<(ProcessId, Target)> {
         let members = self.members.lock();
