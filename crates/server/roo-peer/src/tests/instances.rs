@@ -72,7 +72,7 @@ fn a_paused_twin_does_not_hold_up_a_dial() {
     patient.handshake_timeout = Duration::from_secs(3600);
     let [one, two] = [start(patient), start(with_joiners(parameters(2)))];
     two.links.set_state(true, true);
-    let paused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let paused = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut all = members(&[&one, &two]);
     let addresses = &mut all.members.get_mut(&ServerId(2)).unwrap().addresses;
     addresses.push(loopback(paused.local_addr().unwrap().port(), None));
