@@ -9,6 +9,10 @@ use crate::event::WatchEnd;
 /// The text in [`ErrorKind::BadArguments`] when the server, not the client, rejected the arguments.
 const REJECTED: &str = "rejected by the server";
 
+/// Why a server rejects the creation of a sequential node, once the client has checked its arguments.
+const NO_NUMBERS_LEFT: &str = "the parent has used all its sequence numbers; stop the applications \
+                               that use it, delete it, and create it again";
+
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -221,6 +225,17 @@ impl Error {
 
     pub(crate) fn with_chroot(mut self, chroot: &str) -> Self {
         self.0.chroot = (!chroot.is_empty()).then(|| chroot.to_owned());
+        self
+    }
+
+    /// Explains the error of an operation that was to create a node, if that node is sequential.
+    pub(crate) fn creating(mut self, is_sequential: bool) -> Self {
+        if let ErrorKind::BadArguments(why) = &mut self.0.kind
+            && why == REJECTED
+            && is_sequential
+        {
+            *why = NO_NUMBERS_LEFT.into();
+        }
         self
     }
 

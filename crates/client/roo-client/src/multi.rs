@@ -153,6 +153,11 @@ impl Multi {
         })
     }
 
+    /// Whether the operation at `index` creates a sequential node.
+    pub(crate) fn is_sequential(&self, index: usize) -> bool {
+        matches!(self.0.get(index), Some(Op::Create { options, .. }) if options.kind.is_sequential())
+    }
+
     /// Converts the operations to their protocol form. `to_server_path` converts a caller's path to
     /// the path on the server; its second argument says whether the node is sequential. An error
     /// contains the index of the invalid operation.

@@ -183,11 +183,6 @@ impl Proposer {
                 Err(code) => refusal(code),
             };
         }
-        let zab = server.zab.as_deref();
-        // The most frequent write needs no sequence number.
-        if !matches!(request, Request::SetData { .. }) {
-            self.overlay.may_overflow = zab.is_none_or(Zab::has_only_rookeeper_learners);
-        }
         prepare::prepare(state, &mut self.overlay, rules, header, ids, body, request)
     }
 

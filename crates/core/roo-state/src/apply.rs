@@ -281,8 +281,7 @@ impl State {
     /// wraps around, so replaying an old transaction can't lead to duplicate sequence numbers.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: Zxid) {
         let current = self.tree.persisted(parent).cversion;
-        // Compat: C-224 in differences.md: the counter wraps around, where Apache ZooKeeper's stays
-        // at `i32::MAX`.
+        // Only the transactions of version 0.6.0 and earlier wrap the counter around.
         let overflows = cversion == NEXT_CVERSION && current == i32::MAX;
         let cversion = if cversion == NEXT_CVERSION {
             current.wrapping_add(1)

@@ -286,9 +286,6 @@ pub struct Overlay {
     staged_parents: Vec<(NodeId, PendingNode, bool)>,
     /// The tree's digest after all pending changes.
     digest: u64,
-    /// Whether sequence numbers wrap around after `i32::MAX`. Only set this if all servers support
-    /// it.
-    pub may_overflow: bool,
     /// The quota usage of the pending changes.
     pub(crate) usage: PendingUsage,
     /// What each transaction adds to the tree's cost, if anything.

@@ -18,7 +18,7 @@ use roo_proto::op_code;
 use roo_proto::path;
 use roo_proto::request::{Create, Creation, MultiOp, NullableStr, Request, RequestAcl};
 use roo_proto::stat::{StatPersisted, version_after};
-use roo_proto::txn::{CreateTxn, DIGEST_VERSION, NEXT_CVERSION, Txn, TxnDigest, TxnHeader};
+use roo_proto::txn::{CreateTxn, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
 
 use crate::access::{self, Providers};
 use crate::digest;
@@ -26,7 +26,7 @@ use crate::pending::{AppliedNode, Overlay, PendingAcl, PendingNode, parent_of};
 use crate::quota::usage::Usage;
 use crate::quota::{self, QuotaOp};
 use crate::state::State;
-use crate::tree::{NodeId, NodeKind, kind_of};
+use crate::tree::{NodeId, NodeKind, kind_of, sequence_counter};
 
 mod keeper;
 mod memory_limit;
@@ -343,10 +343,12 @@ impl Preparer<'_> {
         let acl = self.resolve_acl(create.acl.as_deref())?;
         let mut parent = self.node(parent_path)?;
         self.check_permission(&parent, PERM_CREATE)?;
-        let full_path = if sequential {
-            path::sequential(requested, parent.stat.cversion)
-        } else {
-            requested.to_string()
+        let number = sequence_counter(parent.stat.cversion);
+        let full_path = match (sequential, number) {
+            (false, _) => requested.to_string(),
+            // Compat: C-224 in differences.md: Apache ZooKeeper gives this number again and again.
+            (true, i32::MAX) => return Err(ErrorCode::BAD_ARGUMENTS),
+            (true, _) => path::sequential(requested, number),
         };
         if !path::is_valid(&full_path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -364,15 +366,11 @@ impl Preparer<'_> {
         self.check_quota_node(&full_path, create.data)?;
         quota::check(self.state, &self.overlay.usage, &full_path, op)?;
         self.reserve_node(&full_path, bytes, &acl, kind)?;
-        // Compat: C-224 in differences.md: the counter wraps around, where Apache ZooKeeper's stays
-        // at `i32::MAX`.
-        let next = parent.stat.cversion.wrapping_add(1);
-        let overflows = next == i32::MIN && self.overlay.may_overflow;
-        if next > parent.stat.cversion || overflows {
-            parent.stat.cversion = next;
+        let parent_cversion = number.saturating_add(1);
+        if parent_cversion > parent.stat.cversion {
+            parent.stat.cversion = parent_cversion;
             parent.stat.pzxid = self.header.zxid.0;
         }
-        let parent_cversion = if overflows { NEXT_CVERSION } else { next };
         parent.children += 1;
         self.overlay.stage(parent_path, Some(parent));
         self.stage_usage(&full_path, op.usage());

@@ -38,6 +38,7 @@ use blobs::{Blob, Blobs};
 use extras::{Extras, ParentInfo};
 use index::Index;
 pub(crate) use index::{PathHasher, spread};
+pub(crate) use kind::sequence_counter;
 pub(crate) use kind::visible_stat;
 pub use kind::{NodeKind, kind_of};
 pub(crate) use loading::UnindexedNodes;

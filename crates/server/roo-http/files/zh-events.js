@@ -86,5 +86,5 @@ export default {
     '节点占用了 {used_mb} MB 内存，接近 {limit_mb} MB 的上限，届时将无法创建节点：请删除节点，或调高 memoryLimitBytes',
   memory_full: '节点占用内存过多，已拒绝会话 {session} 的写入：请删除节点，或在内存充足时调高 memoryLimitBytes',
   sequence_runs_out:
-    '某个节点已用掉 {percent}% 的序号；用尽后，其上的锁和队列将失效。请停止使用它的应用，删除节点，再启动应用',
+    '某个节点已用掉 {percent}% 的序号；用尽后将无法在其下创建顺序节点，锁和队列会停止工作。请停止使用它的应用，删除节点，再启动应用',
 };

@@ -250,7 +250,7 @@ export default {
   see_log: '请查看其日志',
   'see_log.or_doctor': '请查看其日志，或运行 roo doctor',
   sequence_numbers: '某个节点已用掉 {percent}% 的序号',
-  'sequence_numbers.why': '超过 100% 后，该节点下的锁可能同时有两个持有者，队列也会乱序',
+  'sequence_numbers.why': '达到 100% 后将无法在该节点下创建顺序节点，锁和队列会停止工作',
   'sequence_numbers.advice': '用 `roo events` 找到该节点；停止使用它的应用，删除节点，再启动应用',
   'server_lines.advice': '在每台服务器上写入相同的 server.N 配置行，然后逐台重启',
   session_passwords: '{servers} 的会话密码可以从会话 ID 推算出来',

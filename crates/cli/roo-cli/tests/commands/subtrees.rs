@@ -190,6 +190,36 @@ fn a_restore_to_an_earlier_moment_skips_the_numbers_that_were_used_later() {
 }
 
 #[tokio::test]
+async fn a_parent_without_sequence_numbers_refuses_locks_and_so_do_its_copies() {
+    let server = Fixture::new("");
+    server.ok(&args("create /q"));
+    let used_up = [("/q".to_owned(), Change::RaiseSequence { next: i32::MAX })];
+    let client = connect(&server).await;
+    let written = subtree::write(&client, &used_up, Atomicity::split(1000), |_| {});
+    written.await.unwrap();
+    let file = server.path().join("q.json").display().to_string();
+    for line in [
+        "create /q/plain",
+        "cp -r /q /cp",
+        &format!("export /q {file}"),
+        &format!("import {file} /import"),
+    ] {
+        server.ok(&args(line));
+    }
+    for parent in ["/cp", "/import"] {
+        for line in [
+            format!("create -s {parent}/n-"),
+            format!("lock {parent} -- true"),
+        ] {
+            let refused = server.roo(&args(&line));
+            refused
+                .assert_code(1)
+                .assert_err("used all its sequence numbers");
+        }
+    }
+}
+
+#[tokio::test]
 async fn more_than_one_packet() {
     let mut large = case(open(None, NodeKind::Persistent));
     let child = open(Some(&"x".repeat(400_000)), NodeKind::Persistent);

@@ -82,7 +82,9 @@ impl Client {
             path: ops.path(index),
         };
         let error = self.call_error(call_info, ErrorKind::from_code(code));
-        Err(error.in_multi(index, codes))
+        Err(error
+            .creating(ops.is_sequential(index))
+            .in_multi(index, codes))
     }
 
     /// Converts the result of one write in a multi; `None` if it is a failure or the result of a

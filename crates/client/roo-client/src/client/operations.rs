@@ -98,7 +98,8 @@ impl Client {
     /// # Errors
     /// `NodeExists`; `NoNode` if the parent doesn't exist; `NoAuth` without permission to create
     /// children of the parent; `NoChildrenForEphemerals`; `InvalidAcl`; `QuotaExceeded`;
-    /// `Unimplemented` for a TTL node if the servers have them disabled.
+    /// `Unimplemented` for a TTL node if the servers have them disabled; `BadArguments` for a
+    /// sequential node if its parent has no numbers left.
     pub async fn create(
         &self,
         path: &str,
@@ -125,7 +126,8 @@ impl Client {
         let create = multi::create(server_path, data, options);
         let create = create.map_err(|kind| self.call_error(call_info, kind))?;
         let request = Request::Create(create);
-        let reply = self.call(call_info, OnLoss::Fail, &request).await?;
+        let reply = self.call(call_info, OnLoss::Fail, &request).await;
+        let reply = reply.map_err(|error| error.creating(options.kind.is_sequential()))?;
         let read = || {
             let mut reader = Reader::new(&reply.body);
             let path = self.to_client_path(&reader.required_string()?);

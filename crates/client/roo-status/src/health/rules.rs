@@ -349,8 +349,7 @@ fn sequence_numbers(view: &View<'_>) -> Vec<Finding> {
         ),
         message!(
             "sequence_numbers.why",
-            "beyond 100 %, a lock below that node can have two holders, and a queue loses its \
-             order"
+            "at 100 %, the node can't get sequential children, so its locks and queues stop"
         ),
         message!(
             "sequence_numbers.advice",

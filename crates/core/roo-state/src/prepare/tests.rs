@@ -163,40 +163,40 @@ fn errors_take_precedence_in_apaches_order() {
     fixture.settle();
 }
 
-#[test]
-fn sequence_numbers_go_on_after_the_largest_one() {
+/// A tree in which `/a` has this stored counter.
+fn with_counter(cversion: i32) -> Fixture {
     let mut fixture = Fixture::new(Rules::default());
-    let last_child = |fixture: &Fixture| match &fixture.in_flight.last().unwrap().1.txn {
-        Txn::Create { node, .. } => node.path.clone(),
-        other => panic!("{other:?}"),
-    };
     assert_eq!(fixture.ask(&create("/a", 0)), ErrorCode::OK);
-    assert_eq!(fixture.ask(&create("/a/x", 0)), ErrorCode::OK);
-    let Txn::Create { node, .. } = &mut fixture.in_flight[1].1.txn else {
-        panic!("no create");
-    };
-    node.parent_cversion = i32::MAX;
-    fixture.in_flight[1].1.digest = None;
     fixture.settle();
+    let tree = &mut fixture.state.tree;
+    tree.change_stat(tree.find("/a").unwrap(), |stat| stat.cversion = cversion);
     fixture.overlay = Overlay::default();
+    fixture
+}
 
-    // Apache's servers stop there.
-    assert_eq!(fixture.ask(&create("/a/n-", 2)), ErrorCode::OK);
-    assert_eq!(last_child(&fixture), "/a/n-2147483647");
-    assert_eq!(fixture.ask(&create("/a/n-", 2)), ErrorCode::NODE_EXISTS);
+#[test]
+fn no_sequential_node_is_created_after_the_last_number() {
+    let mut fixture = with_counter(i32::MAX - 1);
+    assert_eq!(fixture.ask(&create("/a/one-", 3)), ErrorCode::OK);
+    assert_eq!(fixture.ask(&create("/a/two-", 3)), ErrorCode::BAD_ARGUMENTS);
     fixture.settle();
-    assert_eq!(fixture.ask(&delete("/a/n-2147483647", -1)), ErrorCode::OK);
-    fixture.settle();
+    assert!(fixture.state.tree.find("/a/one-2147483646").is_some());
+    assert_eq!(fixture.ask(&create("/a/two-", 2)), ErrorCode::BAD_ARGUMENTS);
+}
 
-    fixture.overlay.may_overflow = true;
-    for number in ["2147483647", "-2147483648", "-2147483647"] {
-        assert_eq!(fixture.ask(&create("/a/n-", 2)), ErrorCode::OK);
-        assert_eq!(last_child(&fixture), format!("/a/n-{number}"));
+#[test]
+fn a_counter_at_or_beyond_its_end_shows_as_used_up_and_still_allows_other_children() {
+    for cversion in [i32::MAX, i32::MIN, -5, -1] {
+        let mut fixture = with_counter(cversion);
+        let node = fixture.state.tree.find("/a").unwrap();
+        for child in ["/a/x", "/a/y", "/a/z"] {
+            let stat = fixture.state.tree.stat(node);
+            assert_eq!(stat.cversion + stat.num_children, i32::MAX.wrapping_mul(2));
+            assert_eq!(fixture.ask(&create("/a/n-", 2)), ErrorCode::BAD_ARGUMENTS);
+            assert_eq!(fixture.ask(&create(child, 0)), ErrorCode::OK);
+            fixture.settle();
+        }
     }
-    fixture.settle();
-    assert_eq!(fixture.ask(&create("/a/n-", 2)), ErrorCode::OK);
-    assert_eq!(last_child(&fixture), "/a/n--2147483646");
-    fixture.settle();
 }
 
 #[test]

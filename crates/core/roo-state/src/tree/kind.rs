@@ -61,6 +61,14 @@ pub const fn kind_of(owner: i64, rules: &Rules) -> NodeKind {
     NodeKind::Ephemeral(SessionId(owner))
 }
 
+/// The number of the next sequential child, from a stored `cversion`; `i32::MAX` if none is left.
+/// That includes a counter that version 0.6.0 has wrapped around: the visible stat has no room for
+/// its sign, so a copy of the node would count from 0 again.
+#[inline]
+pub(crate) const fn sequence_counter(cversion: i32) -> i32 {
+    if cversion < 0 { i32::MAX } else { cversion }
+}
+
 /// Converts a stored stat to the one that clients see. The stored `cversion` counts only creations
 /// of children, while the visible one counts deletions too.
 #[inline]
@@ -77,7 +85,9 @@ pub(crate) fn visible_stat(
         ctime: stat.ctime,
         mtime: stat.mtime,
         version: stat.version,
-        cversion: stat.cversion.wrapping_mul(2).wrapping_sub(children),
+        cversion: sequence_counter(stat.cversion)
+            .wrapping_mul(2)
+            .wrapping_sub(children),
         aversion: stat.aversion,
         ephemeral_owner: match kind_of(stat.ephemeral_owner, rules) {
             NodeKind::Ephemeral(session) => session.0,

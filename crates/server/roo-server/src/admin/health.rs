@@ -120,8 +120,8 @@ impl HealthWatch {
             let percent = (u64::from(used) * 100) >> 31;
             let text = message!(
                 "sequence_runs_out",
-                "a node has used {percent} % of its sequence numbers; at their end, its locks and \
-                 queues break. Stop the applications that use it, delete it, and start them again",
+                "a node has used {percent} % of its sequence numbers; at their end, it can't get \
+                 sequential children, so its locks and queues stop. Stop the applications that use it, delete it, and start them again",
                 percent
             );
             admin.shared.events.record(Event {
