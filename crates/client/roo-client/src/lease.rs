@@ -75,7 +75,8 @@ impl SessionLease {
     }
 
     /// When the lease ends unless it's renewed, which is at least a twentieth of the session timeout
-    /// before the session can expire. It is in the past until the first renewal.
+    /// before the session can expire. It is in the past until the first renewal, and moves to an
+    /// earlier time if a server shortens the session's timeout; see [`Self::changed`].
     #[must_use]
     pub fn deadline(&self) -> Instant {
         self.instant(self.status.borrow().lease.deadline)
@@ -88,6 +89,17 @@ impl SessionLease {
     pub async fn extended(&self, deadline: Instant) -> Result<Instant> {
         let is_extended = |status: &Status| self.instant(status.lease.deadline) > deadline;
         self.wait_for(is_extended).await?;
+        Ok(self.deadline())
+    }
+
+    /// Waits until the lease's deadline differs from `deadline`, and returns the new one. Unlike
+    /// [`Self::extended`], this also returns if the lease ends sooner than it did.
+    ///
+    /// # Errors
+    /// If the session ends.
+    pub async fn changed(&self, deadline: Instant) -> Result<Instant> {
+        let is_changed = |status: &Status| self.instant(status.lease.deadline) != deadline;
+        self.wait_for(is_changed).await?;
         Ok(self.deadline())
     }
 

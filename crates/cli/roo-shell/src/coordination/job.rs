@@ -149,9 +149,9 @@ impl<'a> Job<'a> {
                     }
                     report => break report,
                 },
-                extended = extension(lease, deadline) => {
-                    deadline = Some(extended);
-                    Order::Extend(on_machine_clock(extended))
+                next = next_deadline(lease, deadline) => {
+                    deadline = Some(next);
+                    Order::Deadline(on_machine_clock(next))
                 }
                 why = &mut stop, if reason.is_none() => {
                     reason = Some(why);
@@ -244,12 +244,12 @@ fn forward(signal: SignalName) -> Order {
     }
 }
 
-/// Waits until the lease lasts beyond `deadline`; forever if it never will.
-async fn extension(lease: Option<&SessionLease>, deadline: Option<Instant>) -> Instant {
+/// Waits until the lease ends at another time than `deadline`; forever if it never will.
+async fn next_deadline(lease: Option<&SessionLease>, deadline: Option<Instant>) -> Instant {
     if let Some((lease, deadline)) = lease.zip(deadline)
-        && let Ok(extended) = lease.extended(deadline).await
+        && let Ok(next) = lease.changed(deadline).await
     {
-        return extended;
+        return next;
     }
     pending().await
 }

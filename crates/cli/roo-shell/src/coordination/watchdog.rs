@@ -1,7 +1,7 @@
 //! The *watchdog*, a process between `roo` and the program of a job. It starts the program, adopts
 //! its orphans, and ends when the last of them has.
 //!
-//! `roo` tells it by when the job must be gone, and extends that deadline with each renewal of the
+//! `roo` tells it by when the job must be gone, and moves that deadline with each change of the
 //! session's lease. So the job is stopped in time even if `roo` is suspended or killed. If the
 //! watchdog is killed too, the kernel kills the program.
 //!
@@ -60,7 +60,7 @@ pub(super) struct Start {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
     /// A new [`Start::deadline`].
-    Extend(Duration),
+    Deadline(Duration),
     /// Pass on this signal, which `roo` has received.
     Forward {
         signal: SignalName,
@@ -287,7 +287,7 @@ impl Watchdog {
 
     fn on_order(&mut self, order: Order, now: Duration) {
         match order {
-            Order::Extend(deadline) => self.start.deadline = Some(deadline),
+            Order::Deadline(deadline) => self.start.deadline = Some(deadline),
             Order::Forward {
                 signal,
                 is_from_terminal,

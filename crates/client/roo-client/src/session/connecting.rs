@@ -348,9 +348,12 @@ impl Session {
         }
         self.is_known_to_quorum |= !read_only;
         self.last_received = now;
+        let timeout = Duration::from_millis(u64::from(response.timeout_ms.unsigned_abs()));
+        let began = self.connecting.attempt_began;
+        self.on_granted((response.session, timeout), began, effects);
         self.status.session = response.session;
         self.status.password = response.password;
-        self.status.timeout = Duration::from_millis(u64::from(response.timeout_ms.unsigned_abs()));
+        self.status.timeout = timeout;
         if self.options.login.is_some() {
             self.start_login(now, link, address, read_only, effects);
         } else {

@@ -24,12 +24,16 @@
 //! With a ping and a renewal every eighth of the timeout, more than half of the timeout is left
 //! when a renewal is sent. If the reply doesn't come, the session uses that time to move to
 //! another server.
+//!
+//! Each handshake sets the timeout anew, and a server may grant less than an earlier one. Which of
+//! the grants a later leader knows is open, so the lease counts on the shortest. A grant whose reply
+//! is lost stays unknown; that's why RooKeeper's servers never shorten the timeout of a session.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use roo_proto::error_code::ErrorCode;
-use roo_proto::ids::Time;
+use roo_proto::ids::{SessionId, Time};
 use roo_proto::reply::XID_PING;
 use roo_proto::reply::decode::{self, MultiResult};
 use roo_proto::request::{self, Request};
@@ -84,6 +88,8 @@ pub(super) struct Lease {
     /// When the last handshake or ping was sent that the leader has been told about.
     reported: Time,
     renewal: Renewal,
+    /// The shortest timeout that the session has been granted.
+    timeout: Duration,
     /// How long recent renewals took, or were waited for in vain.
     latency: Duration,
     /// Since when the server has refused all renewals.
@@ -125,6 +131,12 @@ impl Lease {
         }
     }
 
+    /// When a lease that runs from `since` ends. The last twentieth of the timeout allows for clocks
+    /// that differ in speed, and for the time that a holder needs to stop.
+    fn end_after(&self, since: Time) -> Time {
+        since.after(self.timeout * 19 / 20)
+    }
+
     fn update_reported(&mut self, now: Time) {
         while let Some(&(sent, _)) = self.unreported.front().filter(|(_, by)| *by <= now) {
             self.reported = sent;
@@ -134,6 +146,24 @@ impl Lease {
 }
 
 impl Session {
+    /// Follows the reply to a handshake that was sent at `handshake`. Call this while the status
+    /// still has the previous session.
+    pub(super) fn on_granted(
+        &mut self,
+        (session, timeout): (SessionId, Duration),
+        handshake: Time,
+        effects: &mut Vec<Effect>,
+    ) {
+        if session != self.status.session || timeout < self.lease.timeout {
+            self.lease.timeout = timeout;
+        }
+        let deadline = self.lease.end_after(handshake);
+        if deadline < self.status.lease.deadline {
+            self.status.lease.deadline = deadline;
+            self.publish_status(effects);
+        }
+    }
+
     pub(super) fn on_lease_needed(&mut self) {
         self.lease.users += 1;
         self.lease.was_used = true;
@@ -154,7 +184,7 @@ impl Session {
 
     fn ping_deadline(&self) -> Time {
         let parts = if self.lease.was_used { 8 } else { 3 };
-        let interval = (self.status.timeout / parts).min(PING_INTERVAL_MAX);
+        let interval = (self.lease.timeout / parts).min(PING_INTERVAL_MAX);
         (self.lease.last_ping).after(interval.max(Duration::from_millis(1)))
     }
 
@@ -173,7 +203,7 @@ impl Session {
     /// How long to wait for a renewal. The time grows if all servers are slow, since moving from
     /// one to the next would then never complete a renewal.
     fn renewal_timeout(&self) -> Duration {
-        let timeout = self.status.timeout;
+        let timeout = self.lease.timeout;
         (self.lease.latency * 2).clamp(timeout / 8, timeout)
     }
 
@@ -210,7 +240,7 @@ impl Session {
         };
         lease.update_reported(now);
         // Two intervals between pings, rounded like them.
-        let eighth = self.status.timeout / 8;
+        let eighth = lease.timeout / 8;
         let reported_by = now.after(eighth).after(eighth);
         lease.unreported.push_back((sent, reported_by));
         if lease.was_used {
@@ -236,7 +266,7 @@ impl Session {
         let Renewal::InFlight { sent, since, .. } = self.lease.renewal else {
             return;
         };
-        let timeout = self.status.timeout;
+        let timeout = self.lease.timeout;
         if !is_committed(body) {
             self.lease.refused_since.get_or_insert(now);
             self.lease.renewal = Renewal::DueAt(now.after(timeout / 32));
@@ -247,9 +277,7 @@ impl Session {
         // A slow write of the caller may have been ahead of the last renewal, and may be repeated.
         let latency = Duration::from_millis(now.millis_since(sent));
         self.lease.latency = latency.max(self.lease.latency * 3 / 4);
-        // The last twentieth allows for clocks that differ in speed, and for the time that a
-        // holder needs to stop.
-        let deadline = since.after(timeout * 19 / 20);
+        let deadline = self.lease.end_after(since);
         if deadline > now && self.closing.is_none() {
             self.status.lease = LeaseStatus {
                 deadline: deadline.max(self.status.lease.deadline),
@@ -289,8 +317,8 @@ impl Session {
     /// caller will lose its lease unless the session finds a server soon.
     pub(super) fn urgent_limits(&self, last_attempt: Duration) -> Option<(Duration, Duration)> {
         self.lease_deadline().filter(|_| self.lease.users > 0)?;
-        let attempt = (self.status.timeout / 6).min(URGENT_ATTEMPT_MAX);
-        Some((attempt.max(last_attempt * 2), self.status.timeout / 64))
+        let attempt = (self.lease.timeout / 6).min(URGENT_ATTEMPT_MAX);
+        Some((attempt.max(last_attempt * 2), self.lease.timeout / 64))
     }
 }
 

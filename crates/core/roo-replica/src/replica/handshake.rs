@@ -56,9 +56,17 @@ impl Replica {
             );
             return;
         }
+        // Compat: C-380 in differences.md: a lower `maxSessionTimeout` only applies to new sessions.
+        // A holder of a lock counts on its timeout, and may never get the reply that shortens it.
+        let granted_ms = state.sessions().get(&connect.session).copied();
         let timeout_ms = connect
             .timeout_ms
-            .min(server.config.max_session_timeout_ms)
+            .min(
+                server
+                    .config
+                    .max_session_timeout_ms
+                    .max(granted_ms.unwrap_or(0)),
+            )
             .max(server.config.min_session_timeout_ms);
         server.schedule_lease_check(timeout_ms);
         let is_read_only = matches!(self.role_state, RoleState::ReadOnly);

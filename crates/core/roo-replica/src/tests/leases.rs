@@ -122,3 +122,16 @@ fn requests_for_leases_keep_a_leader_whose_pings_are_delayed() {
     leader.run(6000, renews_blindly);
     assert_eq!(leader.replica.role(), Role::Leading { epoch: 1 });
 }
+
+#[test]
+fn a_lower_limit_for_timeouts_only_applies_to_new_sessions() {
+    let mut leader = with_remote_client();
+    leader.ack(1);
+    leader.replica.server.config.max_session_timeout_ms = 3000;
+    leader.handle(connecting(CONN, SESSION));
+    leader.handle(connecting(ConnId(2), SessionId(0)));
+    leader.ack(3);
+    let timeouts = leader.clients.connected.iter();
+    let timeouts = timeouts.map(|session| leader.state.sessions()[session]);
+    assert_eq!(Vec::from_iter(timeouts), [8000, 3000]);
+}

@@ -88,6 +88,17 @@ fn a_holder_soon_gives_up_a_server_that_does_not_answer_its_handshake() {
 }
 
 #[test]
+fn the_lease_follows_the_shortest_timeout_that_a_server_has_granted() {
+    let mut script = Script::leased();
+    script.broke("reset").reopened().accept(0x51, 6000);
+    assert_eq!(script.left_ms(), 5700);
+    // After an election, Apache's leader gives a session the timeout that it began with.
+    script.broke("reset").reopened().accept(0x51, 30_000);
+    assert_eq!(script.renewed(ErrorCode::OK).left_ms(), 5700);
+    assert_eq!(script.wait(), 750);
+}
+
+#[test]
 fn only_a_check_that_the_leader_has_made_renews_the_lease() {
     for (result, stage) in [
         (ErrorCode::NO_AUTH, LeaseStage::Renewed),
