@@ -210,6 +210,7 @@ impl Learner {
                 server.sessions.detach(session, conn);
                 server.close(conn, CloseReason::SessionExpired);
             }
+            server.sessions.close(session);
             self.revalidating.cancel(session);
         }
     }

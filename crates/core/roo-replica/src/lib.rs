@@ -17,7 +17,8 @@
 //! - `server`: the state that all roles share; `proposer`: turns writes into transactions
 //! - `leader` and `learner`: the two ends of a link; `requests`: limits for learners
 //! - [`lease`]: how long a server may serve its clients without hearing from a leader;
-//!   `replica::elections`: keeps clients connected during an election
+//!   `replica::elections`: keeps clients connected during an election; `replica::staleness`: keeps
+//!   them from reading old data
 //! - `digests`: detects which server's tree has diverged
 //! - [`routing`]: which requests the I/O threads serve themselves
 //! - [`read_index`]: linearizable reads on the I/O threads; `rounds`: combines their requests

@@ -10,6 +10,7 @@ mod end_session;
 mod handshake;
 pub mod read_path;
 mod roles;
+mod staleness;
 mod write_path;
 
 use alloc::boxed::Box;
@@ -24,6 +25,7 @@ use roo_zab::message::LinkId;
 use roo_zab::{Message, Zab};
 
 use self::roles::{Ready, RoleState};
+use self::staleness::Staleness;
 use crate::config::Config;
 use crate::effect::{Effect, Role};
 use crate::event::Event;
@@ -58,6 +60,7 @@ pub struct Replica {
     ending: Option<Box<commit::EndingSession>>,
     /// The last epoch in which this server was a leader or a learner.
     epoch: u32,
+    staleness: Staleness,
 }
 
 impl Replica {
@@ -109,6 +112,7 @@ impl Replica {
             changes: Vec::new(),
             ending: None,
             epoch: 0,
+            staleness: Staleness::default(),
         }
     }
 
@@ -419,6 +423,13 @@ impl Replica {
     }
 
     fn on_zab_event(&mut self, event: roo_zab::Event) {
+        if let roo_zab::Event::Received {
+            message: Message::Ping { zxid, .. },
+            ..
+        } = &event
+        {
+            self.on_leader_committed(*zxid);
+        }
         let server = &mut self.server;
         if matches!(event, roo_zab::Event::SnapshotInstalled { .. }) {
             server.digests.on_installed();
@@ -456,6 +467,7 @@ impl Replica {
 
     fn on_deadline(&mut self, state: &State) {
         self.server.check_lease();
+        self.check_staleness(state);
         self.expire_sessions(state);
         let server = &mut self.server;
         if let Some(proposer) = self.role_state.proposer_mut() {

@@ -25,6 +25,8 @@ pub struct Router {
     pub is_member: bool,
     /// Whether the leader must confirm reads of the tree.
     pub needs_read_index: bool,
+    /// See [`crate::Replica::is_stale`]. Only pings take their route then.
+    pub is_stale: bool,
 }
 
 impl Router {

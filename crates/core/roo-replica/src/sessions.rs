@@ -38,6 +38,8 @@ pub struct TrackedSession {
     /// When the session expires unless its client sends something. `Time(u64::MAX)` if this server
     /// doesn't track its expiry.
     pub expires_at: Time,
+    /// When the client last sent something to this server, or was presumed to.
+    pub(crate) active_at: Option<Time>,
     /// The bucket that the session is in. Entries in other buckets are outdated.
     bucket: Time,
     /// The session's owner; `None` while the client is disconnected.
@@ -105,6 +107,7 @@ impl TrackedSession {
         Self {
             timeout_ms,
             expires_at,
+            active_at: None,
             bucket: expires_at,
             owner,
             stale_connection: None,
@@ -303,6 +306,7 @@ impl Sessions {
         if let Some(tracked) = self.live.get_mut(&session) {
             let expires_at = bucket(self.tick_ms, at, tracked.timeout_ms);
             tracked.expires_at = tracked.expires_at.max(expires_at);
+            tracked.active_at = tracked.active_at.max(Some(at));
             tracked.is_presumed_active = false;
         }
     }

@@ -10,6 +10,7 @@ mod leases;
 mod local_sessions;
 mod process_pause;
 mod read_index;
+mod staleness;
 mod taking_over;
 
 use alloc::sync::Arc;

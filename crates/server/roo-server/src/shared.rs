@@ -175,6 +175,7 @@ impl Shared {
         Router {
             is_member: self.ensemble.is_member,
             needs_read_index: self.state.needs_read_index.load(Ordering::Relaxed),
+            is_stale: self.state.is_stale.load(Ordering::Acquire),
         }
     }
 

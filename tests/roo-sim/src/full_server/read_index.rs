@@ -89,7 +89,12 @@ impl FullServer {
         let router = Router {
             is_member: self.replica.zab().is_some(),
             needs_read_index: self.needs_read_index,
+            is_stale: self.replica.is_stale(),
         };
+        if router.is_stale && op != op_code::PING {
+            acts.push(Action::Reached("held while stale"));
+            return Disposition::Waits;
+        }
         let route = router.route(op, known.in_flight, known.read_index, end);
         if route == Route::Replica {
             known.in_flight += 1;

@@ -30,6 +30,7 @@ mod session_keys;
 mod setup;
 mod shell;
 mod signing;
+mod slow_link;
 mod status;
 mod subtrees;
 mod support;

@@ -275,10 +275,15 @@ impl Server {
     /// clients move to a server with recent data.
     pub(crate) fn shed_clients_if_disk_bound(&mut self) {
         if self.is_disk_bound() {
-            let all = self.sessions.connections();
-            let all = all.map(|(session, conn, _)| (session, conn)).collect();
-            self.close_connections(all, CloseReason::NotServing);
+            self.shed_clients();
         }
+    }
+
+    /// Closes all connections, but remembers their sessions.
+    pub(crate) fn shed_clients(&mut self) {
+        let all = self.sessions.connections();
+        let all = all.map(|(session, conn, _)| (session, conn)).collect();
+        self.close_connections(all, CloseReason::NotServing);
     }
 
     fn close_connections(&mut self, mut connections: Vec<(SessionId, ConnId)>, why: CloseReason) {

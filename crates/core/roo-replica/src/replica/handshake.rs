@@ -79,6 +79,8 @@ impl Replica {
         };
         if self.lacks_leader() && connect.read_only != Some(true) {
             self.server.close(conn, CloseReason::ReadOnly);
+        } else if self.is_stale() {
+            self.resume_while_stale(handshake, connect.password.as_deref());
         } else if connect.session == SessionId(0) {
             self.create_session(handshake, state);
         } else {

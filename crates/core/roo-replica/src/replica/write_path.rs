@@ -25,6 +25,9 @@ use crate::sessions::Owner;
 
 impl Replica {
     pub(crate) fn on_requested(&mut self, ordered: OrderedRequest, state: &State) {
+        if self.is_stale() {
+            return self.server.close(ordered.conn, CloseReason::NotServing);
+        }
         let must_wait = self.holds_requests();
         let server = &mut self.server;
         let (conn, session) = (ordered.conn, ordered.session);

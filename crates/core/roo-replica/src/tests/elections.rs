@@ -8,7 +8,7 @@ const LEASE_MS: u64 = 5000;
 
 impl Server {
     /// Follows server 3 in an epoch. `missed` are the session's transactions that it gets on the way.
-    fn rejoins(&mut self, epoch: u32, kind: PeerKind, missed: &[(u32, i32, Txn)]) {
+    pub(super) fn rejoins(&mut self, epoch: u32, kind: PeerKind, missed: &[(u32, i32, Txn)]) {
         self.finds_leader_of(epoch, kind);
         let upto = self.state.last_zxid();
         self.receive(Message::Diff { upto });
@@ -21,7 +21,7 @@ impl Server {
         self.receive(Message::UpToDate);
     }
 
-    fn loses_link(&mut self) {
+    pub(super) fn loses_link(&mut self) {
         let link = self.link;
         self.zab(roo_zab::Event::LinkClosed { link });
     }

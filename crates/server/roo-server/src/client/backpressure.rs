@@ -8,7 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use roo_base::limits;
+use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Time;
+use roo_proto::request::RequestHeader;
+use roo_proto::{op_code, reply};
 use roo_replica::lease::Lease;
 use roo_replica::read_index::ReadIndexState;
 use roo_telemetry::counters::Counters;
@@ -16,6 +19,7 @@ use roo_telemetry::counters::Counters;
 use crate::client::connection::Connection;
 use crate::client::context::ServeContext;
 use crate::client::fair_share;
+use crate::client::serving::Progress;
 use crate::client::work_budget::REFUSED_READ_WORK;
 
 /// A read that takes this long is followed by a pause, of at most [`MAX_PAUSE_MS`].
@@ -56,6 +60,37 @@ impl ServeContext<'_> {
         conn.waits.await_lease(self.now);
         self.delays.old_lease.get_or_insert(lease);
         self.delays.awaiting_lease.insert(slot as usize);
+    }
+
+    /// Answers a ping, and drops any other request, because the server's data is too old. Holding the
+    /// requests would fill the input, and hide the pings behind them. The client learns of their
+    /// loss when the server has caught up, and closes the connection.
+    #[cold]
+    pub(super) fn serve_while_stale(
+        &mut self,
+        conn: &mut Connection,
+        header: RequestHeader,
+    ) -> Progress {
+        if self.has_slow_reader(conn) {
+            return Progress::Pending;
+        }
+        self.count_received(conn);
+        if !self.router.is_stale {
+            conn.end();
+        } else if header.op == op_code::PING {
+            // The client's watches aren't set, so a later zxid would make it skip their events.
+            let zxid = conn.session.last_zxid();
+            reply::header_only(
+                conn.output(self.buffer_pool),
+                header.xid,
+                zxid,
+                ErrorCode::OK,
+            );
+            self.record_reply(conn, header.op, header.xid, zxid, reply::HEADER_SIZE);
+        } else {
+            conn.session.on_request_lost();
+        }
+        Progress::Done
     }
 
     pub(super) fn count_held(&self, was_held: bool, is_held: bool) {

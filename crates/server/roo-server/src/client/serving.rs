@@ -378,6 +378,9 @@ impl ServeContext<'_> {
             self.reject_unauthenticated(conn, header);
             return Progress::Done;
         }
+        if self.router.is_stale || conn.session.has_lost_requests() {
+            return self.serve_while_stale(conn, header);
+        }
         self.end_restoration(slot, header);
         if conn.awaits_administration() || self.state.is_mid_transaction() {
             if header.op != op_code::PING {

@@ -221,7 +221,12 @@ impl ReplicaLoop {
         effects: &mut Vec<Effect>,
         pending: &mut PendingEffects,
     ) -> CommitProgress {
+        // A connection that was accepted by a stale replica must never be served.
+        if self.replica.is_stale() {
+            self.publish_staleness();
+        }
         self.execute(effects, pending);
+        self.publish_staleness();
         // The lease tells the I/O threads for how long they may answer clients without hearing from the
         // leader. Renew it only after `execute` has closed the connections whose sessions may have
         // expired while there was none.
@@ -364,6 +369,27 @@ impl ReplicaLoop {
         }
     }
 
+    /// Tells the I/O threads whether the data is too old for clients, and logs a change.
+    fn publish_staleness(&self) {
+        let (published, is_stale) = (&self.shared.state.is_stale, self.replica.is_stale());
+        if published.load(Ordering::Relaxed) == is_stale {
+            return;
+        }
+        published.store(is_stale, Ordering::Release);
+        if !self.replica.role().is_serving() {
+            // The lack of a leader has a warning of its own.
+            return;
+        }
+        if is_stale {
+            tracing::warn!(
+                "this server's data is too old, so it serves no clients until it has caught up with \
+                 its leader: write less, or give it a faster link"
+            );
+        } else {
+            tracing::info!("this server has caught up with its leader");
+        }
+    }
+
     /// Publishes how far this server is behind its leader and whether it has lost touch. Logs a long lag.
     fn report_lag(&self) {
         let is_out_of_touch = self
@@ -373,7 +399,12 @@ impl ReplicaLoop {
         let published = &self.shared.ensemble.is_out_of_touch;
         published.store(is_out_of_touch, Ordering::Relaxed);
         let level = self.replica.zab().map(roo_zab::Zab::lag_level);
-        let level = level.unwrap_or_default();
+        let level = match level.unwrap_or_default() {
+            LagLevel::Short if self.replica.is_stale() && self.replica.role().is_serving() => {
+                LagLevel::Long
+            }
+            level => level,
+        };
         if std::mem::replace(&mut *self.shared.ensemble.lag.lock(), level) == level {
             return;
         }

@@ -36,6 +36,8 @@ pub struct AppliedState {
     generation: AtomicU64,
     /// Whether the leader must confirm reads of the tree. Changes only under the lock.
     pub(crate) needs_read_index: AtomicBool,
+    /// See [`roo_replica::Replica::is_stale`].
+    pub(crate) is_stale: AtomicBool,
     /// The fields `since` and `max_ms` of the replica's [`Lease`].
     lease: [AtomicU64; 2],
 }
@@ -47,6 +49,7 @@ impl AppliedState {
             state: RwLock::new(state),
             generation: AtomicU64::new(0),
             needs_read_index: AtomicBool::new(false),
+            is_stale: AtomicBool::new(false),
             lease: [
                 AtomicU64::new(Lease::UNLIMITED.since.0),
                 AtomicU64::new(Lease::UNLIMITED.max_ms),

@@ -15,6 +15,9 @@ pub(crate) struct Session {
     id: SessionId,
     last_zxid: Zxid,
     is_resumed: bool,
+    /// Whether the client has sent anything after its handshake.
+    has_input: bool,
+    has_lost_requests: bool,
     /// The timeout of the session that would be left behind if the connection ended now.
     open_timeout_ms: Option<u32>,
 }
@@ -25,6 +28,8 @@ impl Session {
         id: NO_SESSION,
         last_zxid: Zxid::ZERO,
         is_resumed: false,
+        has_input: false,
+        has_lost_requests: false,
         open_timeout_ms: None,
     };
 
@@ -41,6 +46,15 @@ impl Session {
     /// Whether the handshake has asked for an existing session.
     pub(crate) const fn is_resumed(&self) -> bool {
         self.is_resumed
+    }
+
+    /// Whether the server has dropped a request, so that it must serve no later one.
+    pub(crate) const fn has_lost_requests(&self) -> bool {
+        self.has_lost_requests
+    }
+
+    pub(crate) const fn on_request_lost(&mut self) {
+        self.has_lost_requests = true;
     }
 
     /// Records a handshake that goes to the replica. `timeout_ms` is within the server's limits.
