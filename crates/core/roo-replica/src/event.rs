@@ -90,6 +90,9 @@ pub enum Event {
         session: SessionId,
         zxid: Zxid,
     },
+    /// A client has sent something after it resumed its session, so it has the password from the
+    /// reply to that handshake.
+    PasswordReceived { session: SessionId },
     /// A connection was closed. Its session continues.
     Disconnected {
         conn: ConnId,

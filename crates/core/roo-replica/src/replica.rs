@@ -389,6 +389,7 @@ impl Replica {
                 session,
                 zxid,
             } => self.on_watches_ended(conn, session, zxid),
+            Event::PasswordReceived { session } => server.config.session_keys.on_received(session),
             Event::Disconnected { conn, session } => self.on_disconnected(conn, session),
             Event::Touched { session, at } => {
                 server.sessions.touch(at, session);

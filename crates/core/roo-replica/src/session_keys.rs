@@ -12,7 +12,11 @@
 //! | 01 | like Apache ZooKeeper |
 //! | 11 | based on the ensemble's secret |
 //! | 00, 10 | like Apache ZooKeeper, whose sequential ids have these kinds |
+//!
+//! A standalone server also [switches](SessionKeys::switching) the sessions of the other kinds to a
+//! secret password. A member can't, because the other members may not accept that.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -46,6 +50,13 @@ pub struct SessionKeys {
     /// Whether a resumed session gets the password that Apache ZooKeeper would compute, so that it
     /// survives a rollback to Apache ZooKeeper.
     reverts: bool,
+    /// The sessions that began with Apache's password, and whose clients have received a secret one.
+    /// `None` if such sessions keep Apache's.
+    switched: Option<BTreeSet<SessionId>>,
+    /// The additions to `switched` that the caller has yet to save.
+    unsaved: Vec<SessionId>,
+    /// A secret that anybody may know, and the only sessions that it opens.
+    retired: Option<([u8; 32], BTreeSet<SessionId>)>,
 }
 
 impl SessionKeys {
@@ -60,6 +71,9 @@ impl SessionKeys {
             secrets: Vec::new(),
             kind: KIND_PLAIN,
             reverts: false,
+            switched: None,
+            unsaved: Vec::new(),
+            retired: None,
         }
     }
 
@@ -67,7 +81,7 @@ impl SessionKeys {
     /// `for_new` tells whether new sessions use the first secret.
     #[must_use]
     pub fn with_secret(mut self, secret: &[u8], for_new: bool) -> Self {
-        self.secrets.push(hash(secret, &[b"roo session passwords"]));
+        self.secrets.push(key_of(secret));
         self.kind = if for_new { KIND_SECRET } else { KIND_PLAIN };
         self
     }
@@ -79,23 +93,47 @@ impl SessionKeys {
         self
     }
 
+    /// Gives a secret password to every session that is resumed, and stops accepting Apache's once
+    /// the client has it. The clients of `switched` already do.
+    #[must_use]
+    pub fn switching(mut self, switched: BTreeSet<SessionId>) -> Self {
+        self.switched = Some(switched);
+        self
+    }
+
+    /// Notes that a client has received the reply to its handshake. Until then, it may have to
+    /// repeat the handshake with its previous password.
+    pub(crate) fn on_received(&mut self, session: SessionId) {
+        if !is_secret_kind(session) && self.switched.as_mut().is_some_and(|it| it.insert(session)) {
+            self.unsaved.push(session);
+        }
+    }
+
+    /// The sessions that have switched since the last call. Pass them to [`Self::switching`] at the
+    /// next start.
+    pub fn take_switched(&mut self) -> Vec<SessionId> {
+        core::mem::take(&mut self.unsaved)
+    }
+
     /// Replaces the secrets; see [`Self::with_secret`].
-    pub(crate) fn set_secrets(&mut self, secrets: &[Vec<u8>], for_new: bool) {
-        let empty = Self {
-            secrets: Vec::new(),
-            kind: KIND_PLAIN,
-            ..*self
-        };
-        *self = secrets
-            .iter()
-            .fold(empty, |keys, secret| keys.with_secret(secret, for_new));
+    pub fn set_secrets(&mut self, secrets: &[Vec<u8>], for_new: bool) {
+        self.secrets = secrets.iter().map(|secret| key_of(secret)).collect();
+        let is_secret = for_new && !secrets.is_empty();
+        self.kind = if is_secret { KIND_SECRET } else { KIND_PLAIN };
+    }
+
+    /// Accepts the passwords that are based on `secret` for these sessions only. They get another
+    /// one when they are resumed.
+    pub fn set_retired_secret(&mut self, secret: &[u8], sessions: BTreeSet<SessionId>) {
+        self.retired = Some((key_of(secret), sessions));
     }
 
     /// Whether another server may accept a password that this one doesn't: this one has no secret yet,
-    /// or the other one is [reverting](Self::reverting).
+    /// or the other one is [reverting](Self::reverting), or has issued it with the retired secret.
     pub(crate) fn may_be_valid_elsewhere(&self, session: SessionId, given: Option<&[u8]>) -> bool {
-        session.0.cast_unsigned() & KIND_MASK == KIND_SECRET
-            && (self.secrets.is_empty() || given == Some(&session_password(session)))
+        let retired = self.retired.iter().map(|(key, _)| derive(key, session));
+        let mut others = retired.chain([session_password(session)]);
+        is_secret_kind(session) && (self.secrets.is_empty() || others.any(|it| given == Some(&it)))
     }
 
     /// The id of a new session.
@@ -109,21 +147,29 @@ impl SessionKeys {
 
     /// The password of a session, or `None` if it's based on a secret that this server doesn't
     /// have.
-    pub(crate) fn password(&self, session: SessionId) -> Option<[u8; PASSWORD_SIZE]> {
+    #[must_use]
+    pub fn password(&self, session: SessionId) -> Option<[u8; PASSWORD_SIZE]> {
         self.passwords(session).next()
     }
 
-    /// All passwords that are valid for a session. There is one for each secret if the password is
-    /// based on one.
+    /// All passwords that are valid for a session, beginning with the one for its client.
     fn passwords(&self, session: SessionId) -> impl Iterator<Item = [u8; PASSWORD_SIZE]> {
-        let is_plain = session.0.cast_unsigned() & KIND_MASK != KIND_SECRET;
-        let plain = (is_plain || self.reverts).then(|| session_password(session));
-        let secrets = if is_plain { &[][..] } else { &self.secrets };
-        let secret = secrets.iter().filter_map(move |secret| {
-            let mac = hash(secret, &[&session.0.to_be_bytes()]);
-            mac.first_chunk().copied()
-        });
-        plain.into_iter().chain(secret)
+        let is_plain = !is_secret_kind(session);
+        let (keeps_plain, may_have_plain) = match &self.switched {
+            Some(switched) if is_plain => (false, !switched.contains(&session)),
+            _ => (is_plain || self.reverts, false),
+        };
+        let plain = |is_valid: bool| is_valid.then(|| session_password(session));
+        let retired = self
+            .retired
+            .iter()
+            .filter(move |(_, it)| !is_plain && it.contains(&session));
+        let keys = self.secrets.iter().chain(retired.map(|(key, _)| key));
+        let secret = keys.map(move |key| derive(key, session));
+        plain(keeps_plain)
+            .into_iter()
+            .chain(secret)
+            .chain(plain(may_have_plain))
     }
 
     /// Whether this password is valid for the session. The comparison takes the same time for right
@@ -152,6 +198,19 @@ impl fmt::Debug for SessionKeys {
 /// sign extended. Java: `LeaderSessionTracker.getServerIdFromSessionId`.
 pub(crate) const fn creator(session: SessionId) -> ServerId {
     ServerId(session.0 >> SERVER_SHIFT)
+}
+
+const fn is_secret_kind(session: SessionId) -> bool {
+    session.0.cast_unsigned() & KIND_MASK == KIND_SECRET
+}
+
+fn key_of(secret: &[u8]) -> [u8; 32] {
+    hash(secret, &[b"roo session passwords"])
+}
+
+fn derive(key: &[u8; 32], session: SessionId) -> [u8; PASSWORD_SIZE] {
+    let mac = hash(key, &[&session.0.to_be_bytes()]);
+    core::array::from_fn(|at| mac[at])
 }
 
 fn hash(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {

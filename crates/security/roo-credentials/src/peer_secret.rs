@@ -69,7 +69,7 @@ impl Secret {
     }
 
     /// A comment in the first line that is as long as a secret. Version 0.6.0 derives the passwords of
-    /// sessions from it, so they must stay valid. It proves nothing else.
+    /// sessions from it, which must survive the upgrade. It proves nothing else.
     #[must_use]
     pub fn heading(&self) -> Option<&[u8]> {
         self.heading.as_deref()

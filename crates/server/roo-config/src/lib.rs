@@ -269,7 +269,7 @@ settings! {
         /// ensemble, `true` needs `roo.secret`.
         "secretSessionPasswords".protecting() => secret_session_passwords: Option<bool> = None,
             |text, _| flag(text, true).map(Some),
-            "on once all members run RooKeeper, and for a standalone server that has created its data";
+            "on once all members run RooKeeper, and for a standalone server";
         /// Security keys to ignore, separated by commas: the server starts without the protection
         /// that they ask for, and warns at every start.
         "insecure.ignoreSecurityKeys", "none";

@@ -254,7 +254,7 @@ export default {
   'sequence_numbers.advice': '用 `roo events` 找到该节点；停止使用它的应用，删除节点，再启动应用',
   'server_lines.advice': '在每台服务器上写入相同的 server.N 配置行，然后逐台重启',
   session_passwords: '{servers} 的会话密码可以从会话 ID 推算出来',
-  'session_passwords.standalone': '设置 secretSessionPasswords=true 并重启服务器',
+  'session_passwords.standalone': '删除 secretSessionPasswords=false（如果已设置），将 0.6.0 或更早的 RooKeeper 升级，然后重启服务器',
   'session_passwords.ensemble': '让所有成员都运行 RooKeeper，并删除 secretSessionPasswords=false（如果已设置）',
   'session_passwords.why': '能读取临时节点的客户端可以接管其所有者的会话',
   'session_passwords.advice': '如果不需要回退到 Apache ZooKeeper，请{remedy}。现有会话不受影响',

@@ -8,6 +8,7 @@
 //! - `forced_recovery`: carries out `roo recover` with the other servers
 //! - `lost_logs`: asks the other servers whether this one may start without its logs
 //! - `key_exchange`: gives all members the key for session passwords
+//! - `older_sessions`: ends the guessable passwords of sessions from before an upgrade
 //! - `history_thread`: reads the log for learners
 //! - `salvage_thread`: rebuilds a damaged log together with the other servers
 
@@ -20,6 +21,7 @@ pub(crate) mod keep_alive;
 pub(crate) mod key_exchange;
 pub(crate) mod lost_logs;
 pub mod member;
+pub(crate) mod older_sessions;
 pub mod peer_inbox;
 mod peer_logins;
 pub(crate) mod replica_loop;

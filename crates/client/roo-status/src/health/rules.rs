@@ -604,7 +604,8 @@ fn session_passwords(view: &View<'_>) -> Vec<Finding> {
         None => return Vec::new(),
         Some(Role::Standalone) => message!(
             "session_passwords.standalone",
-            "set secretSessionPasswords=true and restart the server"
+            "remove secretSessionPasswords=false if it's set, upgrade RooKeeper if it's 0.6.0 or \
+             older, and restart the server"
         ),
         Some(_) => {
             message!(

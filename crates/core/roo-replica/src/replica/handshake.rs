@@ -3,7 +3,6 @@
 //!
 //! A *global* session is known to the whole ensemble, and a *local* one only to this server.
 
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use roo_proto::ids::{SessionId, Zxid};
@@ -19,6 +18,7 @@ use crate::leader::Leader;
 use crate::learner::Learner;
 use crate::peer_message::ToLeader;
 use crate::server::{Handshake, InFlight, Origin};
+use crate::session_keys::SessionKeys;
 use crate::sessions::Owner;
 
 impl Replica {
@@ -95,12 +95,9 @@ impl Replica {
         matches!(self.role_state, RoleState::ReadOnly) && self.server.zab.is_some()
     }
 
-    /// Accepts the passwords that are derived from `secrets`. With `for_new`, new sessions use the first.
-    pub fn set_session_secrets(&mut self, secrets: &[Vec<u8>], for_new: bool) {
-        self.server
-            .config
-            .session_keys
-            .set_secrets(secrets, for_new);
+    /// The keys for the ids and passwords of sessions, whose secrets change while a server runs.
+    pub const fn session_keys_mut(&mut self) -> &mut SessionKeys {
+        &mut self.server.config.session_keys
     }
 
     fn create_session(&mut self, mut handshake: Handshake, state: &State) {

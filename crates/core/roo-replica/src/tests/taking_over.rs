@@ -124,3 +124,22 @@ fn a_server_without_the_secret_sends_the_client_to_another() {
     let closed = [(SECOND, CloseReason::UnknownSession)];
     assert_eq!(server.clients.closed, closed);
 }
+
+#[test]
+fn a_retired_secret_opens_only_the_sessions_that_it_is_kept_for() {
+    const COMMENT: &[u8] = b"# do not edit";
+    let (mut server, session, password) = serving(keys().with_secret(SECRET, true));
+    let guessed = keys().with_secret(COMMENT, true).password(session).unwrap();
+    let keys = server.replica.session_keys_mut();
+    keys.set_retired_secret(COMMENT, [SESSION].into());
+    knock(&mut server, SECOND, session, &guessed);
+    // An older member may have issued it, so the client isn't told that its session has expired.
+    assert_eq!(
+        server.clients.closed,
+        [(SECOND, CloseReason::UnknownSession)]
+    );
+    let keys = server.replica.session_keys_mut();
+    keys.set_retired_secret(COMMENT, [session].into());
+    assert!(keys.is_valid_password(session, Some(&guessed)));
+    assert_eq!(keys.password(session), Some(password));
+}

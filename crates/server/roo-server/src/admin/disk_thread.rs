@@ -15,6 +15,7 @@ use roo_telemetry::line_file::LineFile;
 use super::connections::ConnectionInfo;
 use super::health::HealthWatch;
 use super::{Admin, DISCONNECTS_FILE};
+use crate::replication::older_sessions::OlderSessionsFile;
 use crate::shared::recent_disconnects::DisconnectedClient;
 use crate::storage::dir_cache::DirCache;
 use crate::storage::disk_space::DiskSpaceWarning;
@@ -31,6 +32,7 @@ pub(crate) fn run(admin: &Admin) {
     let mut health_watch = HealthWatch::default();
     let mut disk_space_warning = DiskSpaceWarning::default();
     let mut disconnects_file = LineFile::new(admin.config.data_dir.join(DISCONNECTS_FILE));
+    let mut older_sessions = OlderSessionsFile::new(disk, &admin.config.data_dir);
     let mut last_saved = shared.clock.now();
     let mut directories = DirCache::new();
     let mut timeout = Duration::ZERO;
@@ -42,6 +44,7 @@ pub(crate) fn run(admin: &Admin) {
         let now = shared.clock.now();
         health_watch.check(admin);
         shared.events.save();
+        older_sessions.update(shared);
         disk_space_warning.check(disk, &admin.dir, now);
         admin.disk_forecast.record(disk, &admin.dir, now);
         if now.millis_since(last_saved) >= SAVE_INTERVAL_MS {
@@ -52,6 +55,7 @@ pub(crate) fn run(admin: &Admin) {
                 .save(disk, &mut disconnects_file);
         }
     }
+    older_sessions.update(shared);
     super::server_events::record_stop(shared);
     save_connected_clients(admin, &mut disconnects_file);
 }

@@ -72,7 +72,7 @@ impl ServeContext<'_> {
         let was_admitted = conn.waits.tickets.is_write_admitted() == Some(true);
         if conn.phase() == Phase::Serving && !bytes.is_empty() {
             old_lease = self.check_lease(conn);
-            self.io.touch(slot, self.now);
+            self.note_input(slot, conn);
         }
         let max_work = self.work + self.full_turn.unwrap_or(0).max(LIGHT_WORK);
         while let Some(rest) = bytes.get(at..) {
@@ -134,6 +134,16 @@ impl ServeContext<'_> {
         conn.waits.on_served(at);
         self.record_wait_latency(waited_ms, replies);
         at
+    }
+
+    /// Records that the client of a session has sent something.
+    #[inline]
+    fn note_input(&mut self, slot: u32, conn: &mut Connection) {
+        self.io.touch(slot, self.now);
+        if let Some(session) = conn.session.on_input() {
+            self.events
+                .push(Input::Event(Event::PasswordReceived { session }));
+        }
     }
 
     // Compat: C-350 in differences.md: Apache ZooKeeper accepts a handshake as long as any request.

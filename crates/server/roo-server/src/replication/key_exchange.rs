@@ -192,6 +192,9 @@ impl Exchange {
         let begins_alone =
             is_new(&shared, role) && is_quorum(&view.active.lock(), |id| id == self.me);
         let others = other_members(&shared, self.me, begins_alone);
+        if role.is_serving() {
+            super::older_sessions::ask_members(&shared, &self.links, &others);
+        }
         let has_apache = others
             .iter()
             .any(|id| view.kinds.lock().get(id) == Some(&PeerKind::Apache));

@@ -284,6 +284,8 @@ impl PeerEvents for PeerInbox {
                 salvage_thread::answer(&shared, peer, &query)
             } else if query == super::key_exchange::QUERY {
                 Some(super::key_exchange::respond(&shared))
+            } else if query == super::older_sessions::QUERY {
+                Some(query.to_vec())
             } else {
                 credentials::respond(&shared, peer, &query)
                     .or_else(|| forced_recovery::respond(&shared, peer, &query))

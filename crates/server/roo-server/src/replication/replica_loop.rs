@@ -154,8 +154,10 @@ impl ReplicaLoop {
     /// Passes the inputs to the replica. Breaks if the server must stop.
     fn handle(&mut self, batch: &mut Vec<Input>, effects: &mut Vec<Effect>) -> ControlFlow<()> {
         let shared = Arc::clone(&self.shared);
-        if let Some((secrets, for_new)) = shared.session_secrets.take_change() {
-            self.replica.set_session_secrets(&secrets, for_new);
+        if let Some(for_new) = shared
+            .session_secrets
+            .exchange(self.replica.session_keys_mut())
+        {
             self.session_gate.has_key = for_new;
         }
         self.session_gate.release(batch, &self.replica, &shared);

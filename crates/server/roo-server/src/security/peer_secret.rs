@@ -141,13 +141,6 @@ fn load_for_member(
         return Ok(None);
     };
     warn_if_world_readable(&path);
-    if secret.heading().is_some() {
-        tracing::warn!(
-            "the comment in the first line of {} is enough to compute the passwords of sessions: \
-             once no server runs version 0.6.0, move it below the secret, and restart the server",
-            path.display()
-        );
-    }
     let proven = match proven {
         Some(text) => {
             let proven = ProvenServers::parse(&String::from_utf8_lossy(&text));

@@ -126,7 +126,7 @@ impl StoredData {
         let mut loaded = loader.into_state();
         node.set_config_node(&mut loaded.state);
         let passwords =
-            SessionPasswords::load(config, disk.as_ref(), trust.as_mut(), node.is_fresh())?;
+            SessionPasswords::load(config, disk.as_ref(), trust.as_mut(), &loaded.state)?;
         Ok(Self {
             trust,
             passwords,

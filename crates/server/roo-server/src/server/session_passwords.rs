@@ -9,12 +9,13 @@ use roo_config::ServerConfig;
 use roo_credentials::peer_secret::{SECRET_FILE, Secret};
 use roo_peer::secret::{ProvenServers, SecretConfig};
 use roo_replica::session_keys::SessionKeys;
+use roo_state::state::State;
 use roo_store::disk::{Disk, small_file};
 use roo_store::error::StoreError;
 
-use crate::replication::key_exchange;
+use crate::replication::{key_exchange, older_sessions};
 use crate::security::peer_secret;
-use crate::shared::session_secrets::SessionSecrets;
+use crate::shared::session_secrets::{Secrets, SessionSecrets};
 use crate::start_error::StartError;
 
 /// The file in `dataDir` with a standalone server's secret. It's separate from the ensemble's
@@ -34,13 +35,13 @@ pub(super) struct SessionPasswords {
 }
 
 impl SessionPasswords {
-    /// Reads the secrets, or creates one for a standalone server. `is_new` tells whether the server
-    /// starts without any data.
+    /// Reads the secrets, or creates one for a standalone server. `state` is what the server has
+    /// loaded.
     pub(super) fn load(
         config: &ServerConfig,
         disk: &dyn Disk,
         trust: Option<&mut SecretConfig>,
-        is_new: bool,
+        state: &State,
     ) -> Result<Self, StartError> {
         let (setting, own_path) = (
             config.secret_session_passwords,
@@ -48,7 +49,7 @@ impl SessionPasswords {
         );
         let shared = peer_secret::read(disk, config)?;
         let mut own = peer_secret::read_from(disk, &own_path)?;
-        let needs_own = setting.map_or(is_new, |setting| setting && shared.is_none());
+        let needs_own = setting != Some(false) && shared.is_none();
         if config.ensemble.is_none() && own.is_none() && needs_own {
             match small_file::replace(disk, &own_path, Secret::generate()?.as_bytes()) {
                 // With a full disk, the server only serves reads, and creates the secret at its
@@ -60,7 +61,7 @@ impl SessionPasswords {
         }
         let (secrets, mut is_usable) = (Arc::<SessionSecrets>::default(), setting == Some(true));
         match (&config.ensemble, trust, setting) {
-            (None, _, None) => is_usable = own.is_some(),
+            (None, _, None) => is_usable = own.is_some() || shared.is_some(),
             (Some(_), None, Some(true)) => return Err(missing_secret(config).into()),
             (Some(member), Some(trust), None) => {
                 let is_alone = member.ensemble.members.keys().all(|id| *id == member.me);
@@ -72,18 +73,23 @@ impl SessionPasswords {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(io::Error::from)?;
         let server_id = config.ensemble.as_ref().map_or(STANDALONE_ID, |e| e.me.0);
-        secrets.update(|it| {
-            it.configured = shared
-                .iter()
-                .chain(&own)
-                .flat_map(Secret::keys)
-                .chain(shared.as_ref().and_then(Secret::heading))
-                .map(Vec::from)
-                .collect();
-            it.is_configured_usable = is_usable;
-            it.replicated = key_exchange::load(disk, &config.data_dir);
-        });
-        let keys = SessionKeys::new(server_id, seed).reverting(setting == Some(false));
+        let configured = shared.iter().chain(&own).flat_map(Secret::keys);
+        let mut loaded = Secrets {
+            configured: configured.map(Vec::from).collect(),
+            is_configured_usable: is_usable,
+            replicated: key_exchange::load(disk, &config.data_dir),
+            heading: shared.as_ref().and_then(Secret::heading).map(Vec::from),
+            ..Secrets::default()
+        };
+        older_sessions::load(disk, &config.data_dir, state, &mut loaded)?;
+        let mut keys = SessionKeys::new(server_id, seed).reverting(setting == Some(false));
+        if config.ensemble.is_none() && is_usable {
+            keys = keys.switching(loaded.switched.clone());
+        } else {
+            // Their clients get Apache's passwords again.
+            loaded.switched.clear();
+        }
+        secrets.update(|it| *it = loaded);
         Ok(Self { keys, secrets })
     }
 }
@@ -113,6 +119,7 @@ mod tests {
     use std::path::Path;
 
     use roo_config::parse::from_arguments;
+    use roo_state::rules::Rules;
     use roo_store::disk::simulated::SimDisk;
 
     use super::*;
@@ -135,7 +142,8 @@ mod tests {
             small_file::replace(disk.as_ref(), &path, text.as_bytes()).unwrap();
         }
         let mut trust = peer_secret::load(&disk, &config).unwrap();
-        let passwords = SessionPasswords::load(&config, disk.as_ref(), trust.as_mut(), true)?;
+        let state = State::new(Rules::default(), 1);
+        let passwords = SessionPasswords::load(&config, disk.as_ref(), trust.as_mut(), &state)?;
         Ok((passwords, trust))
     }
 
@@ -157,21 +165,6 @@ mod tests {
             });
             assert_eq!(found, expected, "{keys:?}");
         }
-    }
-
-    #[test]
-    fn a_comment_above_the_secret_keeps_old_sessions_but_gives_no_new_passwords() {
-        let (comment, key) = (
-            "# Managed by the platform team, do not edit",
-            "k".repeat(32),
-        );
-        let config = from_arguments(&["dataDir=/nowhere", "secretSessionPasswords=true"]).unwrap();
-        let (disk, path) = (SimDisk::new(), config.data_dir.join(SECRET_FILE));
-        disk.create_dir_all(&config.data_dir).unwrap();
-        small_file::replace(&disk, &path, format!("{comment}\n{key}\n").as_bytes()).unwrap();
-        let passwords = SessionPasswords::load(&config, &disk, None, false).unwrap();
-        let secrets = vec![key.into_bytes(), comment.into()];
-        assert_eq!(passwords.secrets.take_change(), Some((secrets, true)));
     }
 
     #[test]

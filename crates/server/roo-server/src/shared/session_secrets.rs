@@ -3,9 +3,12 @@
 //! A client needs its session's password to reconnect, to any server. Deriving passwords from a
 //! secret keeps other clients from computing them, but every server must have that secret.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+use roo_proto::ids::{SessionId, Time};
+use roo_replica::session_keys::SessionKeys;
 
 /// The current secrets.
 #[derive(Default)]
@@ -18,6 +21,14 @@ pub(crate) struct Secrets {
     pub replicated: Vec<String>,
     /// Whether new sessions may use the first of `replicated`.
     pub is_replicated_usable: bool,
+    /// See [`roo_credentials::peer_secret::Secret::heading`].
+    pub heading: Option<Vec<u8>>,
+    /// The sessions whose passwords may be derived from `heading`.
+    pub heading_sessions: BTreeSet<SessionId>,
+    /// When a member last answered that derives passwords from `heading`.
+    pub heading_used_at: Option<Time>,
+    /// See [`SessionKeys::switching`].
+    pub switched: BTreeSet<SessionId>,
 }
 
 /// Passes changes of the [`Secrets`] to the replica thread.
@@ -43,14 +54,26 @@ impl SessionSecrets {
         secrets.is_configured_usable || secrets.is_replicated_usable
     }
 
-    /// After a change: all secrets, and whether new sessions use the first one.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Secrets> {
+        self.secrets.lock()
+    }
+
+    /// Collects the sessions that have switched, and passes on a change of the secrets. After such a
+    /// change, returns whether new sessions use them.
     #[inline]
-    pub(crate) fn take_change(&self) -> Option<(Vec<Vec<u8>>, bool)> {
+    pub(crate) fn exchange(&self, keys: &mut SessionKeys) -> Option<bool> {
+        let switched = keys.take_switched();
+        if !switched.is_empty() {
+            self.secrets.lock().switched.extend(switched);
+        }
         if !self.has_changed.load(Ordering::SeqCst) {
             return None;
         }
         self.has_changed.store(false, Ordering::SeqCst);
         let secrets = self.secrets.lock();
+        if let Some(heading) = &secrets.heading {
+            keys.set_retired_secret(heading, secrets.heading_sessions.clone());
+        }
         let mut all = secrets.configured.clone();
         let at = if secrets.is_configured_usable {
             all.len()
@@ -61,9 +84,8 @@ impl SessionSecrets {
             at..at,
             secrets.replicated.iter().cloned().map(String::into_bytes),
         );
-        Some((
-            all,
-            secrets.is_configured_usable || secrets.is_replicated_usable,
-        ))
+        let for_new = secrets.is_configured_usable || secrets.is_replicated_usable;
+        keys.set_secrets(&all, for_new);
+        Some(for_new)
     }
 }

@@ -5,7 +5,6 @@ use std::net::{Shutdown, SocketAddr};
 use std::path::Path;
 
 use roo_config::ServerConfig;
-use roo_proto::ids::SessionId;
 use roo_proto::op_code;
 use roo_server::server::{RunningServer, StartError};
 use roo_server::testing::{self, TestServer};
@@ -104,16 +103,6 @@ impl Client {
     /// Sends a handshake.
     pub(crate) fn send_connect(&mut self) {
         self.0.send_connect(&ConnectRequest::default()).unwrap();
-    }
-
-    /// Resumes an earlier session.
-    pub(crate) fn resume(&mut self, session: SessionId, password: &[u8]) {
-        let hello = ConnectRequest {
-            session: session.0,
-            password: password.to_vec(),
-            ..ConnectRequest::default()
-        };
-        self.0.send_connect(&hello).unwrap();
     }
 
     fn send(&mut self, xid: i32, op: i32, body: &[u8]) {

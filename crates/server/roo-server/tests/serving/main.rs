@@ -16,6 +16,7 @@ mod missing_logs;
 mod new_servers;
 mod remembered_ensemble;
 mod restored_watches;
+mod session_passwords;
 mod storms;
 mod stricter_reads;
 mod tenants;
@@ -30,10 +31,7 @@ use std::time::Duration;
 
 use roo_config::GroupCommit;
 use roo_config::throttling::{ConnectionThrottle, RequestThrottle};
-use roo_proto::connect::session_password;
-use roo_proto::ids::SessionId;
 use roo_testkit::servers::four_letter_word;
-use roo_testkit::wire::ConnectRequest;
 
 use client::{Client, metric, serve, start, wait_for};
 use roo_testkit::text::assert_contains;
@@ -350,53 +348,4 @@ fn clients_are_shown_by_the_addresses_that_apache_shows() {
             assert!(response.contains(&line), "{response}");
         }
     }
-}
-
-/// Starts a standalone server, resumes these sessions there, and adds a new one. Returns whether the
-/// new one's id is enough to take it over.
-fn has_open_passwords(
-    dir: &Path,
-    setting: Option<bool>,
-    sessions: &mut Vec<ConnectRequest>,
-) -> bool {
-    let (server, address) = start(dir, |it| it.secret_session_passwords = setting).unwrap();
-    let resumes = |hello: &ConnectRequest| {
-        let mut client = Client::connect(address);
-        client.resume(SessionId(hello.session), &hello.password);
-        client.receive().unwrap()[8..16] == hello.session.to_be_bytes()
-    };
-    assert!(sessions.iter().all(resumes));
-    let own = client::session(address).resumption();
-    let guessed = ConnectRequest {
-        password: session_password(SessionId(own.session)).to_vec(),
-        ..own.clone()
-    };
-    let is_open = resumes(&guessed);
-    sessions.push(own);
-    server.stop();
-    is_open
-}
-
-#[test]
-fn a_new_server_has_secret_session_passwords() {
-    let (dir, mut sessions) = (tempfile::tempdir().unwrap(), Vec::new());
-    let settings = [None, None, Some(false), None];
-    let open = settings.map(|it| has_open_passwords(dir.path(), it, &mut sessions));
-    assert_eq!(open, [false, false, true, false]);
-}
-
-#[test]
-fn a_server_with_older_data_switches_to_secret_passwords_on_request_and_keeps_its_sessions() {
-    let (dir, mut sessions) = (tempfile::tempdir().unwrap(), Vec::new());
-    // The first start leaves no secret, like Apache ZooKeeper.
-    let settings = [Some(false), None, Some(true)];
-    let open = settings.map(|it| has_open_passwords(dir.path(), it, &mut sessions));
-    assert_eq!(open, [true, true, false]);
-    // The secret of an ensemble works, too.
-    let shared = dir.path().join("roo.secret");
-    fs::rename(dir.path().join("roo.session-secret"), &shared).unwrap();
-    assert!(!has_open_passwords(dir.path(), Some(true), &mut sessions));
-    fs::write(shared, "too short\n").unwrap();
-    let refused = start(dir.path(), |_| {}).err().unwrap().to_string();
-    assert_contains(&refused, "a secret has 9 characters");
 }

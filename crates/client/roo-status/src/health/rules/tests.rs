@@ -233,7 +233,7 @@ fn a_backup_that_fails_or_hangs_is_found() {
 
 #[test]
 fn secret_session_passwords_are_suggested() {
-    for (role, remedy) in [(Role::Standalone, "=true"), (Role::Leader, "all members")] {
+    for (role, remedy) in [(Role::Standalone, "restart"), (Role::Leader, "all members")] {
         let open: Change = |_, it| it.diagnosis.has_open_session_passwords = true;
         let server = diagnosed(
             "1",

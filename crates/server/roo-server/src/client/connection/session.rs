@@ -68,6 +68,13 @@ impl Session {
         self.id = id;
     }
 
+    /// Notes input after the handshake. Returns the session if it's resumed, and this is the first.
+    #[inline]
+    pub(crate) fn on_input(&mut self) -> Option<SessionId> {
+        let is_first = !std::mem::replace(&mut self.has_input, true);
+        (is_first && self.is_resumed).then_some(self.id)
+    }
+
     #[inline]
     pub(super) fn on_reply(&mut self, zxid: Zxid) {
         self.last_zxid = self.last_zxid.max(zxid);
