@@ -245,12 +245,6 @@ pub struct LoadedNode {
 }
 
 impl LoadedNode {
-    /// Whether the directory had neither data nor damage.
-    #[must_use]
-    pub const fn is_fresh(&self) -> bool {
-        is_fresh(&self.opened)
-    }
-
     /// Writes the active ensemble to `/zookeeper/config`, where clients read it, because a snapshot may
     /// not contain it. Java: `ZKDatabase.initConfigInZKDatabase`.
     pub fn set_config_node(&self, state: &mut State) {

@@ -11,8 +11,7 @@ pub(super) fn find(config: &ServerConfig, data: &CheckedData) -> Vec<String> {
     if let Some(file) = &data.commented_secret {
         notes.push(format!(
             "the first line of {} is a comment, but version 0.6.0 took it for a secret: before you \
-             upgrade, make sure that all servers have another line in common; afterwards, move the \
-             comment below the secret, because it's enough to compute the passwords of sessions",
+             upgrade, make sure that all servers have another line in common",
             file.display()
         ));
     }

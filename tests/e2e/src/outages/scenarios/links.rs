@@ -18,8 +18,9 @@ use crate::outages::trial::{MAX_PAUSE, Trial};
 
 const WORDS: &str = "4lw.commands.whitelist=*";
 
-/// A backlog of 40 MB fits into no queue of such a server.
-const LITTLE_MEMORY: &[&str] = &[WORDS, "memoryLimitBytes=134217728"];
+/// A backlog of 40 MB fits into no queue of such a server. With the usual `syncLimit`, it would stop
+/// serving once its data is 30 s old.
+const LITTLE_MEMORY: &[&str] = &[WORDS, "memoryLimitBytes=134217728", "syncLimit=45"];
 
 /// The goals for the slow server: how long a client may get no reply to its reads, and how soon the
 /// server must notice that the leader hangs.
@@ -62,7 +63,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "observer-lags-far",
-        description: "the client writes 80 MB, and RooKeeper's memory limit is 128 MiB",
+        description: "the client writes 80 MB, syncLimit is 90 s, and RooKeeper's memory limit is 128 MiB",
         script: |trial| lag(trial, 80),
         settings: LITTLE_MEMORY,
         ..OBSERVER
