@@ -426,7 +426,11 @@ fn check(config: &ServerConfig, out: &mut Output) -> Result<(), Failure> {
 
 /// Deletes old files. This takes no lock, because the server may be running.
 fn purge(config: &ServerConfig, retain: usize) -> Result<(), Failure> {
-    let files = server::purge_data(config, retain).map_err(start_failure)?;
+    let server::Purged { files, warnings } =
+        server::purge_data(config, retain).map_err(start_failure)?;
+    for warning in warnings {
+        terminal::print_stderr(format_args!("roo: {warning}"));
+    }
     files
         .iter()
         .try_for_each(|it| terminal::print(format_args!("Removing file: {}", it.display())))

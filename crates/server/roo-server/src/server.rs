@@ -2,6 +2,7 @@
 //! creates and connects all threads.
 
 pub mod certificate_watch;
+mod cleanup;
 mod data;
 mod logins;
 mod new_replica;
@@ -74,7 +75,8 @@ use crate::storage::snapshot_requests::SnapshotRequester;
 use crate::storage::snapshot_sender::SnapshotSender;
 use crate::storage::snapshot_thread::{SnapshotInput, SnapshotThread};
 use crate::storage::storage_thread::Storage;
-pub use data::{CheckedData, check_data, purge_data};
+pub use cleanup::{Purged, purge_data};
+pub use data::{CheckedData, check_data};
 use data::{StoredData, open_dir};
 use logins::logins;
 use new_replica::replica;

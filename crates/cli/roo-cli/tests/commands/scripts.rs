@@ -63,6 +63,32 @@ fn cleanup_keeps_the_newest_snapshots_of_a_running_server() {
 }
 
 #[test]
+fn cleanup_keeps_the_logs_that_the_backup_has_not_saved() {
+    let (dir, server) = standalone("autopurge.purgeInterval=0\nsnapCount=4\n");
+    let count = |prefix| {
+        let names = file_names(&dir.path().join("data/version-2"));
+        names.iter().filter(|it| it.starts_with(prefix)).count()
+    };
+    let mut session = server.session();
+    await_true("there are old snapshots", || {
+        session.set("/", b"x").is_ok() && count("snapshot.") >= 8
+    });
+    server.stop();
+    let (logs, config) = (count("log."), dir.path().join("zoo.cfg"));
+    let backup = dir.path().join("backup");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(config, format!("{text}\nbackup.url={}\n", backup.display())).unwrap();
+    let cleanup = || Output::of(&mut script(dir.path(), "zkCleanup.sh", "-n 3"));
+    cleanup().assert_code(0).assert_err("old logs are kept");
+    fs::create_dir(backup).unwrap();
+    assert_eq!(cleanup().assert_code(0).err, "");
+    assert_eq!(count("log."), logs);
+    assert!(count("snapshot.") < 8);
+    let _server = Server::of(dir.path());
+    await_true("saved logs are removed", || cleanup().out.contains("/log."));
+}
+
+#[test]
 fn zkcli_logs_in_with_the_jaas_file_in_any_variable_that_java_gets() {
     let dir =
         configured("authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n");

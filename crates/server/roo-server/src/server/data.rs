@@ -22,7 +22,6 @@ use roo_store::data_dir::DataDir;
 use roo_store::disk::overlay::OverlayDisk;
 use roo_store::disk::{Disk, small_file};
 use roo_store::error::StoreError;
-use roo_store::purge;
 
 use super::StartError;
 use super::session_passwords::SessionPasswords;
@@ -189,22 +188,4 @@ pub fn check_data(mut config: ServerConfig) -> Result<CheckedData, StartError> {
         commented_secret: peer_secret::path(&config.data_dir, config.ensemble.as_ref())
             .filter(|_| secret.is_some_and(|it| it.heading().is_some())),
     })
-}
-
-/// Deletes all but the `retain` newest snapshots and their logs, and returns the deleted files. The server
-/// may be running.
-///
-/// # Errors
-/// If a file can't be read or removed.
-pub fn purge_data(config: &ServerConfig, retain: usize) -> Result<Vec<PathBuf>, StartError> {
-    let disk = encryption_keys::disk(config)?;
-
-    let dir = DataDir::unlocked(&config.data_dir, &config.data_log_dir);
-    Ok(purge::purge(
-        disk.as_ref(),
-        &dir,
-        retain.max(purge::MIN_RETAINED),
-        purge::Exemptions::default(),
-    )?
-    .files)
 }
