@@ -71,6 +71,7 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         Some((parent, _)) => parent,
     };
     let is_create = error.operation().starts_with("create");
+    let is_for_quota = matches!(error.operation(), "set_quota" | "delete_quota");
     Some(match error.kind() {
         _ if path.is_empty() => return None,
         ErrorKind::NoNode => {
@@ -97,10 +98,7 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         ErrorKind::NoAuth if error.operation() == "multi" => {
             format!("permission denied by the ACL of {path} or of its parent")
         }
-        ErrorKind::NoAuth if error.operation() == "set_quota" => format!(
-            "permission denied: to set a quota, this session must be allowed to change \
-             /zookeeper/quota and, unless enforceQuota=true, to administer (a) {path}"
-        ),
+        ErrorKind::NoAuth | ErrorKind::QuotaExceeded if is_for_quota => quota_message(error, path),
         ErrorKind::NoAuth => {
             let (permission, node) = match error.operation() {
                 "create" => ("create (c)", parent),
@@ -134,6 +132,20 @@ fn native_message(error: &Error, path: &str) -> Option<String> {
         ),
         _ => return None,
     })
+}
+
+/// Why the quota of `path` can't be changed.
+fn quota_message(error: &Error, path: &str) -> String {
+    match error.kind() {
+        ErrorKind::QuotaExceeded => format!(
+            "cannot limit the requests or watches of {path}, because too many subtrees have such \
+             limits: raise maxTenantSubtrees on every server"
+        ),
+        _ => format!(
+            "permission denied: to change a quota, this session must be allowed to change \
+             /zookeeper/quota and, unless enforceQuota=true, to administer (a) {path}"
+        ),
+    }
 }
 
 /// Appends advice to the message for a lost connection or session, such as that the change may have

@@ -166,7 +166,7 @@ pub fn run(arguments: QuotaArguments, global_options: &ConnectArguments) -> Resu
                 Err(error) if *error.kind() == ErrorKind::NoNode => {
                     Err(Failure::failed(format!("{path} has no quota")))
                 }
-                result => Ok(result?),
+                result => result.map_err(node_failure),
             }
         }),
     }

@@ -458,6 +458,7 @@ impl Preparer<'_> {
         if node.children > 0 {
             return Err(ErrorCode::NOT_EMPTY);
         }
+        self.check_marked_quota(path)?;
         self.stage_deletion(path, parent_path, parent);
         Ok(Txn::Delete {
             path: path.to_string(),

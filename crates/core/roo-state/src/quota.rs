@@ -264,10 +264,30 @@ impl State {
         if self.rules.enforce_quota {
             return None;
         }
-        if let Some(top) = quota_target(path, path::QUOTA_LIMITS) {
-            return StatsTrack::parse(data?)?.marked_limits().map(|_| top);
+        let top = quota_target(path, path::QUOTA_LIMITS)?;
+        StatsTrack::parse(data?)?.marked_limits().map(|_| top)
+    }
+
+    /// The subtree whose marked limits could be changed or lifted through the node at `path`, although
+    /// `enforceQuota` is off. A quota further down counts too, because it takes over its part.
+    pub(crate) fn marked_subtree_of(&self, path: &str) -> Option<&str> {
+        if self.rules.enforce_quota || self.quotas.marked.is_empty() {
+            return None;
         }
-        quota_target(path, path::QUOTA_STATS).filter(|it| self.quotas.marked.contains(*it))
+        let limits = quota_target(path, path::QUOTA_LIMITS);
+        let target = normalise_path(limits.or_else(|| quota_target(path, path::QUOTA_STATS))?)?;
+        let prefix = self.quotas.longest_prefix(&target)?;
+        self.quotas.marked.contains(prefix).then_some(prefix)
+    }
+
+    /// Whether writing `data` to `path` would mark [`ServiceLimits`] for more subtrees than a server
+    /// keeps track of.
+    pub(crate) fn limits_too_many_subtrees(&self, path: &str, data: Option<&[u8]>) -> bool {
+        let limited = &self.quotas.service_limits;
+        let marked = || StatsTrack::parse(data?)?.marked_limits();
+        limited.len() >= self.rules.max_limited_subtrees
+            && quota_target(path, path::QUOTA_LIMITS).is_some_and(|top| !limited.contains_key(top))
+            && marked().is_some_and(|it| !it.service_limits().is_empty())
     }
 
     /// What a client may do on `top`, on the deepest existing node along `path`, or on that node's

@@ -13,6 +13,8 @@ pub struct Rules {
     pub emulate_353_ttl: bool,
     /// Whether hard quotas refuse writes.
     pub enforce_quota: bool,
+    /// How many subtrees can have limits for requests and watches.
+    pub max_limited_subtrees: usize,
     /// Whether to compute the tree's digest.
     pub digest: bool,
     /// Whether to skip ACL checks.
@@ -33,6 +35,7 @@ impl Default for Rules {
             extended_types: false,
             emulate_353_ttl: false,
             enforce_quota: false,
+            max_limited_subtrees: usize::MAX,
             digest: true,
             skip_acl: false,
             any_sasl_user: None,

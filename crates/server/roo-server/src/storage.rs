@@ -94,6 +94,7 @@ pub fn load_settings(config: &ServerConfig) -> LoadSettings {
             extended_types: config.extended_types_enabled,
             emulate_353_ttl: config.emulate_353_ttl_nodes,
             enforce_quota: config.enforce_quota,
+            max_limited_subtrees: config.max_tenant_subtrees,
             digest: config.digest_enabled,
             skip_acl: config.skip_acl,
             any_sasl_user: config

@@ -94,6 +94,44 @@ fn only_those_who_administer_a_subtree_can_limit_it() {
 }
 
 #[test]
+fn only_those_who_administer_a_subtree_can_lift_its_limits() {
+    let fixture = Fixture::new("");
+    let as_ann = |line: &str| fixture.ok(&args(&format!("--auth digest:ann:x {line}")));
+    as_ann("create /app v world:anyone:cdrw,auth::cdrwa");
+    as_ann("quota set /app --nodes 2");
+    fixture.fails(&args("quota delete /app"), 1, "to administer (a) /app");
+    fixture.ok(&args("create /app/a"));
+    fixture.ok(&args("create /zookeeper/quota/app/a"));
+    for line in [
+        "quota set /app --nodes none",
+        "delete /zookeeper/quota/app/zookeeper_stats",
+        "create /zookeeper/quota/app/a/zookeeper_limits count=9",
+    ] {
+        fixture.fails(&args(line), 1, "permission denied");
+    }
+    fixture.fails(&args("create /app/a/b"), 1, "exceed a hard quota");
+    as_ann("quota delete /app");
+    fixture.ok(&args("create /app/a/b"));
+}
+
+#[test]
+fn a_limit_that_no_server_would_keep_track_of_is_refused() {
+    let fixture = Fixture::new("maxTenantSubtrees=1\n");
+    for line in ["create /a", "create /b", "quota set /b --watches 1"] {
+        fixture.ok(&args(line));
+    }
+    fixture.fails(&args("quota set /a --watches 1"), 1, "maxTenantSubtrees");
+    for line in [
+        "quota set /b --watches 2",
+        "quota set /a --nodes 1",
+        "quota delete /b",
+        "quota set /a --watches 1",
+    ] {
+        fixture.ok(&args(line));
+    }
+}
+
+#[test]
 fn mistakes_in_limits_are_refused_before_anything_changes() {
     let fixture = Fixture::new("");
     fixture.ok(&["create", "/app"]);

@@ -19,6 +19,7 @@ impl Client {
     /// # Errors
     /// `NoNode`; `BadArguments` for the root, and if a node above or below already has a quota.
     /// Servers only enforce one quota along a path, and zkCli rejects such quotas too.
+    /// `QuotaExceeded` if `maxTenantSubtrees` other subtrees have limits for requests or watches.
     pub async fn set_quota(&self, path: &str, quota: Quota) -> Result<()> {
         let (call_info, server_path) = self.prepare_call("set_quota", path)?;
         if server_path == "/" {
@@ -124,7 +125,7 @@ impl Client {
     /// Removes the quota of a subtree.
     ///
     /// # Errors
-    /// `NoNode` if there is no quota.
+    /// `NoNode` if there is no quota; `NoAuth` without the permissions for [`Client::set_quota`].
     pub async fn delete_quota(&self, path: &str) -> Result<()> {
         let (call_info, server_path) = self.prepare_call("delete_quota", path)?;
         let quota_path = quota_node(&server_path);

@@ -127,6 +127,7 @@ impl Preparer<'_> {
         for path in found.into_iter().rev() {
             let parent_path = parent_of(&path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
             let parent = self.node(parent_path)?;
+            self.check_marked_quota(&path)?;
             self.stage_deletion(&path, parent_path, parent);
             changes.push(Txn::Delete { path });
         }
