@@ -160,6 +160,7 @@ impl<'a> WatchedSubtree<'a> {
     pub(super) async fn read_with_acls(&mut self) -> Result<Tree> {
         if self.acls_since.elapsed() >= ACL_LIFETIME {
             (self.is_public, self.acls_since) = (BTreeMap::new(), Instant::now());
+            self.follower.look_for_missed_changes().await?;
         }
         let mut tree = self.read().await?;
         for _ in 0..ACL_ROUNDS_MAX {

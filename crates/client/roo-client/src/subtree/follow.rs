@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::{StreamExt as _, stream};
 use roo_proto::error_code::ErrorCode;
 use roo_proto::ids::Zxid;
 use roo_proto::path;
@@ -106,6 +107,51 @@ impl Follower {
             self.stale.append(&mut self.changed_again);
         }
         updated
+    }
+
+    /// Finds the nodes that a watch has kept quiet about, because they weren't readable when they changed.
+    /// A change of the ACL triggers no event either. If there are any, the next update reads the whole
+    /// subtree again. This takes a request for each node, and does nothing with the change feed.
+    ///
+    /// # Errors
+    /// Like [`Follower::update`].
+    pub async fn look_for_missed_changes(&mut self) -> Result<()> {
+        if self.monitor.feed().is_some() || !self.is_loaded {
+            return Ok(());
+        }
+        let (mut paths, mut differing) = (vec![self.image.root.clone()], Vec::new());
+        while !paths.is_empty() {
+            let client = &self.client;
+            let listings = stream::iter(std::mem::take(&mut paths)).map(|path| async move {
+                let children = client.children(&path).await;
+                (path, children)
+            });
+            let mut listings = listings.buffered(CONCURRENT_READS);
+            while let Some((path, listing)) = listings.next().await {
+                let found = match listing {
+                    Err(error) if *error.kind() == ErrorKind::NoAuth => continue,
+                    listing => none_if_missing(listing)?,
+                };
+                let known = self.image.nodes.get(&path).map(|it| it.stat.mzxid);
+                let Some(found) = found else { continue };
+                if known != Some(found.stat.mzxid) {
+                    differing.push((path, found.stat.mzxid));
+                    continue;
+                }
+                let names = found
+                    .names
+                    .iter()
+                    .filter(|it| !(self.image.skip)(&path, it));
+                paths.extend(names.map(|name| path::join(&path, name)));
+            }
+        }
+        // Most differences are recent changes, whose events have arrived by now.
+        self.update(|_| Ok(())).await?;
+        self.is_loaded = differing.iter().all(|(path, mzxid)| {
+            let known = self.image.nodes.get(path);
+            known.is_some_and(|it| it.stat.mzxid >= *mzxid)
+        });
+        Ok(())
     }
 
     async fn catch_up(&mut self, check: &mut impl FnMut(Size) -> Result<()>) -> Result<Zxid> {

@@ -74,7 +74,7 @@ pub(super) type Skip = Box<dyn Fn(&str, &str) -> bool + Send + Sync>;
 
 pub(super) struct Image {
     pub(super) root: String,
-    skip: Skip,
+    pub(super) skip: Skip,
     pub(super) nodes: Nodes,
     /// The roots of the existing subtrees that `skip` excludes.
     pub(super) skipped: BTreeSet<String>,

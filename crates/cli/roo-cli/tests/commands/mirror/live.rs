@@ -4,11 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use roo_client::subtree::Follower;
 use roo_client::{Client, Multi, MultiRead, Options, ReadResult, Version};
 use roo_testkit::wait::{WAIT_TIMEOUT, await_value};
 
 use super::{files, host, save};
-use crate::support::{Background, Fixture};
+use crate::support::{Background, Fixture, args};
 
 /// Files that must change together. Their depths differ, so they're read at different times.
 const SET: [&str; 2] = ["a", "p/q/r/s/t/u/b"];
@@ -254,4 +255,34 @@ fn pulls_wait_for_a_missing_subtree() {
     fixture.ok(&["create", "/late/a", "1"]);
     pull.await_out("create  a");
     pull.await_out("ran");
+}
+
+#[test]
+fn a_watch_does_not_miss_nodes_that_become_readable() {
+    let fixture = Fixture::new("changeHistoryBytes=0\n");
+    let as_ann = |line: &str| fixture.ok(&args(&format!("--auth digest:ann:x {line}")));
+    as_ann("create /app");
+    as_ann("create /app/old 1");
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = runtime.block_on(Client::connect(&fixture.hosts, Options::default()));
+    let client = client.unwrap();
+    let follower = runtime.block_on(Follower::start(&client, "/app", |_, _| false));
+    let mut follower = follower.unwrap();
+    let mut read = |path: &str| {
+        runtime
+            .block_on(follower.look_for_missed_changes())
+            .unwrap();
+        runtime.block_on(follower.update(|_| Ok(()))).unwrap();
+        follower.nodes().get(path).map(|it| it.data.to_vec())
+    };
+    assert_eq!(read("/app/old").unwrap(), b"1");
+    as_ann("create /app/new 2 auth::cdrwa");
+    assert_eq!(read("/app/new"), None);
+    as_ann("setAcl /app/new world:anyone:cdrwa");
+    assert_eq!(read("/app/new").unwrap(), b"2");
+    as_ann("setAcl /app/old auth::cdrwa");
+    as_ann("set /app/old 3");
+    assert_eq!(read("/app/old").unwrap(), b"1");
+    as_ann("setAcl /app/old world:anyone:cdrwa");
+    assert_eq!(read("/app/old").unwrap(), b"3");
 }
