@@ -26,7 +26,7 @@ use crate::session::{Call, CallId, Event, Failure, NewWatch, OnLoss, Reply, Watc
 use crate::state::{STATES_MAX, SessionEvents, SessionState};
 
 mod administration;
-mod conditional;
+pub(crate) mod conditional;
 mod ensemble;
 mod extensions;
 mod feed_pages;

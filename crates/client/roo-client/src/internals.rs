@@ -1,5 +1,6 @@
 //! What RooKeeper's own programs and its simulator need beyond the public API. It can change in any release.
 
+pub use crate::client::conditional::delete_all_if;
 pub use crate::client::detached;
 pub use crate::client::quotas::{format_quota, needs_setting, parse_quota, replace_limit};
 pub use crate::client::trees::with_parents;

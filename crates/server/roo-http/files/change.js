@@ -191,7 +191,7 @@ export function openDelete(path) {
     const isAlone = subtree?.nodes === 1;
     const remove = () =>
       sending.send(async () => {
-        await post('tree/delete', { path, name: isAlone ? name : typed, nodes: subtree.nodes });
+        await post('tree/delete', { path, name: isAlone ? name : typed, nodes: subtree.nodes, zxid: subtree.zxid });
         close();
         location.hash = treeLink(parentOf(path));
         toast(t('Deleted {count} node|Deleted {count} nodes', { count: subtree.nodes }));

@@ -10,8 +10,44 @@ use roo_proto::stat::Stat;
 
 use super::{CallInfo, Client};
 use crate::error::{ErrorKind, Result};
+use crate::multi::Multi;
 use crate::revision::Revision;
 use crate::session::OnLoss;
+
+/// Deletes `nodes`, each at its version, if the node `top` still has this revision. It's one
+/// transaction, and the check is as atomic as in [`Client::set_if`].
+///
+/// # Errors
+/// Like [`Client::delete_if`].
+pub async fn delete_all_if(
+    client: &Client,
+    top: &str,
+    revision: Revision,
+    nodes: &[(String, i32)],
+) -> Result<()> {
+    let (call_info, server_path) = client.prepare_deletion("delete", top)?;
+    let mut changes = Vec::new();
+    for (path, version) in nodes {
+        let (path, version) = (client.prepare_deletion("delete", path)?.1, *version);
+        changes.push(MultiOp::Delete { path, version });
+    }
+    match client
+        .change_if(call_info, &server_path, revision, changes)
+        .await
+    {
+        Err(error) if *error.kind() == ErrorKind::Unimplemented => {
+            client
+                .check_revision(call_info, revision, Revision::of_data)
+                .await?;
+            let delete = |ops: Multi, (path, version): &(String, i32)| ops.delete(path, *version);
+            client
+                .multi(nodes.iter().fold(Multi::new(), delete))
+                .await
+                .map(drop)
+        }
+        changed => changed.map(drop),
+    }
+}
 
 impl Client {
     /// Sets a node's data if it still has this revision.
@@ -36,7 +72,7 @@ impl Client {
             version: revision.version,
         };
         match self
-            .change_if(call_info, &server_path, revision, change)
+            .change_if(call_info, &server_path, revision, vec![change])
             .await
         {
             Err(error) if *error.kind() == ErrorKind::Unimplemented => {
@@ -63,7 +99,7 @@ impl Client {
             version: revision.version,
         };
         match self
-            .change_if(call_info, &server_path, revision, change)
+            .change_if(call_info, &server_path, revision, vec![change])
             .await
         {
             Err(error) if *error.kind() == ErrorKind::Unimplemented => {
@@ -102,20 +138,21 @@ impl Client {
         }
     }
 
-    /// Checks the revision and makes the change in one multi. Returns the node's new stat, if any.
+    /// Checks the revision and makes the changes in one multi. Returns the node's new stat, if any.
     async fn change_if(
         &self,
         call_info: CallInfo<'_>,
         server_path: &str,
         revision: Revision,
-        change: MultiOp<'_>,
+        mut changes: Vec<MultiOp<'_>>,
     ) -> Result<Option<Stat>> {
         let check = MultiOp::Keeper(KeeperOp::CheckStat {
             path: server_path.into(),
             version: revision.version,
             stat: revision.expected_stat(),
         });
-        let request = Request::Multi(vec![check, change]);
+        changes.insert(0, check);
+        let request = Request::Multi(changes);
         let reply = self.call(call_info, OnLoss::Fail, &request).await?;
         for result in
             decode::multi(&reply.body).map_err(|error| self.decode_error(call_info, error))?

@@ -4,10 +4,10 @@
 //! audit log apply as they do to any other client.
 
 use bytes::Bytes;
-use roo_client::subtree::{self, Atomicity, Change};
-use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision, Version};
+use roo_client::internals::delete_all_if;
+use roo_client::{Client, CreateOptions, ErrorKind, NodeKind, Revision};
 use roo_proto::acl::{Acl, PERM_ADMIN, PERM_READ};
-use roo_proto::ids::SessionId;
+use roo_proto::ids::{SessionId, Zxid};
 use roo_proto::path::parent;
 use roo_server::access::Principal;
 use roo_server::admin::command::{AuthorizeError, Command, SESSION_KILL, SNAPSHOT_BEGIN};
@@ -162,8 +162,8 @@ impl Console {
         is_safe.then_some(()).ok_or(ConsoleError::LockOut)
     }
 
-    /// Deletes a subtree atomically. `nodes` is the number of nodes that the user confirmed;
-    /// nothing is deleted if the subtree has a different size by now.
+    /// Deletes a subtree atomically. The user has confirmed that it has `nodes` nodes at the zxid
+    /// `seen`; nothing is deleted if it has other nodes by now.
     ///
     /// # Errors
     /// If the user lacks permission, or the subtree has changed or is too large.
@@ -172,26 +172,28 @@ impl Console {
         principal: &Principal,
         path: &str,
         nodes: usize,
+        seen: Zxid,
     ) -> Result<(), ConsoleError> {
-        let deletions = self.plan_deletion(principal, path)?;
+        let (revision, deletions) = self.plan_deletion(principal, path, seen)?;
         if deletions.len() != nodes {
             return Err(ConsoleError::ConcurrentChange);
         }
         let client = self.session(principal).await?;
-        let written = subtree::write(&client, &deletions, Atomicity::Single, |_| {}).await;
-        written.map_err(|partial| match partial.error.kind() {
+        let written = delete_all_if(&client, path, revision, &deletions).await;
+        written.map_err(|error| match error.kind() {
             ErrorKind::TooLarge { .. } => too_many_nodes(),
-            _ => partial.error.into(),
+            _ => error.into(),
         })
     }
 
-    /// Returns the operations that delete the subtree at `path`. The user must be able to read all
-    /// of it, because an undo only restores such nodes.
+    /// Returns the revision of the node at `path`, and the paths and versions of its subtree. The user
+    /// must be able to read all of it, because an undo only restores such nodes.
     fn plan_deletion(
         &self,
         principal: &Principal,
         path: &str,
-    ) -> Result<Vec<(String, Change)>, ConsoleError> {
+        seen: Zxid,
+    ) -> Result<(Revision, Vec<(String, i32)>), ConsoleError> {
         let state = self.shared.state.read();
         let tree = &state.tree;
         let root = find(&state, principal, path)?;
@@ -215,12 +217,15 @@ impl Console {
             if !principal.may_read(&state, id) {
                 return Err(ConsoleError::NoPermission);
             }
-            let version = Version::Exactly(tree.stat(id).version);
-            deletions.push((path, Change::Delete { version }));
+            let stat = tree.stat(id);
+            if stat.czxid > seen.0 {
+                return Err(ConsoleError::ConcurrentChange);
+            }
+            deletions.push((path, stat.version));
         }
         // Children before their parents.
         deletions.reverse();
-        Ok(deletions)
+        Ok((Revision::of_data(&tree.stat(root)), deletions))
     }
 
     /// Checks that the user may take a snapshot, and writes the audit line. As for `roo backup

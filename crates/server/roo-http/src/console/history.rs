@@ -350,7 +350,7 @@ impl Console {
             (exists && history.is_readable.is_none()) || self.config.skip_acl
         };
         let mut history = NodeHistory::default();
-        for log in logs {
+        for (index, log) in logs.iter().enumerate() {
             let mut older = NodeHistory {
                 end,
                 ..NodeHistory::default()
@@ -358,7 +358,12 @@ impl Console {
             let mut add = |header: &TxnHeader, change: NodeWrite<'_>| {
                 older.add(header, &change, path, may_read)
             };
-            older.first_record_at = self.scan_log(log, &mut add);
+            let (first_record_at, last) = self.scan_log_to_end(log, &mut add);
+            // The missing records may have changed the ACL.
+            if logs[..index].last().is_some_and(|next| has_gap(last, next)) {
+                break;
+            }
+            older.first_record_at = first_record_at;
             history.prepend(older);
             history.compact();
             let is_visible =
@@ -369,8 +374,11 @@ impl Console {
         }
         history.fill_unknown_readability(Some(readable_by_default(&history)));
         let protected = ProtectedDeletions::read(self, principal, |it| is_under(path, it));
-        let is_hidden =
-            |zxid| protected.any_since(zxid) || (!exists && zxid < protected.last_switch);
+        let is_hidden = |zxid| {
+            protected.any_since(zxid)
+                || zxid <= protected.last_unknown
+                || (!exists && zxid < protected.last_switch)
+        };
         history.changes.retain(|it| !is_hidden(it.header.zxid));
         history.deleted.retain(|it| !is_hidden(it.0.zxid));
         history
@@ -401,13 +409,23 @@ impl Console {
         log: &LogFile,
         visit: &mut dyn FnMut(&TxnHeader, NodeWrite<'_>),
     ) -> Option<i64> {
-        let mut first = None;
+        self.scan_log_to_end(log, visit).0
+    }
+
+    /// Like [`Self::scan_log`], and also returns the zxid up to which the log could be read.
+    pub(super) fn scan_log_to_end(
+        &self,
+        log: &LogFile,
+        visit: &mut dyn FnMut(&TxnHeader, NodeWrite<'_>),
+    ) -> (Option<i64>, Zxid) {
+        let (mut first, mut last) = (None, log.zxid);
         let mut read = || -> Result<(), StoreError> {
             let max = self.config.max_record_bytes();
             let mut reader = FileReader::open(self.disk.as_ref(), &log.path, max)?;
             while let Some(record) = reader.next_record()? {
                 if let Ok((header, txn, _)) = txn::decode_record(record.payload) {
                     first.get_or_insert(header.time);
+                    last = header.zxid;
                     for_each_write(&txn, &mut |change| visit(&header, change));
                 }
             }
@@ -416,7 +434,7 @@ impl Console {
         if let Err(error) = read() {
             tracing::debug!(%error, "cannot read the logs for the console");
         }
-        first
+        (first, last)
     }
 
     /// Converts logged changes for display, newest first. A change is left out if the user couldn't
@@ -447,4 +465,10 @@ impl Console {
         changes.reverse();
         changes
     }
+}
+
+/// Whether records are missing between the zxid `last` and the log `next`. A purge leaves such a gap
+/// after files that it must keep, and never ends it at the start of an epoch.
+pub(super) fn has_gap(last: Zxid, next: &LogFile) -> bool {
+    next.zxid > last.next() && next.zxid.counter() > 1
 }

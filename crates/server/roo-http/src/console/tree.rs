@@ -121,6 +121,9 @@ pub(crate) struct Page {
 /// What deleting a node would remove.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Subtree {
+    /// The last transaction that this description includes.
+    #[serde(with = "roo_status::hexadecimal")]
+    pub zxid: i64,
     pub nodes: usize,
     pub bytes: u64,
     /// The number of ephemeral nodes among the first `limits::LISTING_STEP` nodes.
@@ -238,6 +241,7 @@ impl Console {
         let tree = &state.tree;
         let (nodes, bytes) = tree.descendant_totals(id);
         let mut subtree = Subtree {
+            zxid: state.last_zxid().0,
             nodes: nodes + 1,
             bytes: bytes + tree.data(id).map_or(0, |data| data.len() as u64),
             ephemerals: 0,

@@ -8,13 +8,13 @@ use roo_base::limits;
 use roo_proto::acl::PERM_READ;
 use roo_proto::ids::Zxid;
 use roo_proto::path::{is_under, parent};
-use roo_server::access::Principal;
+use roo_server::access::{Principal, SUPER};
 use roo_state::access::permits;
 use roo_state::state::State;
 use roo_state::tree::NodeId;
 
 use super::Console;
-use super::history::ChangeKind;
+use super::history::{ChangeKind, has_gap};
 
 /// The maximum number of paths that [`ProtectedDeletions`] remembers.
 const MAX_PROTECTED_NODES: usize = 2_000_000;
@@ -111,6 +111,8 @@ pub(super) struct ProtectedDeletions {
     last_deletion: Option<Zxid>,
     /// The latest change of an ACL that let the user in or shut them out.
     pub(super) last_switch: Zxid,
+    /// The latest deletion of a node whose last ACL isn't in the logs.
+    pub(super) last_unknown: Zxid,
     /// There were too many to remember, so everything is hidden.
     is_full: bool,
 }
@@ -123,17 +125,26 @@ impl ProtectedDeletions {
         relevant: impl Fn(&str) -> bool,
     ) -> Self {
         let mut found = Self::default();
-        if console.config.skip_acl {
+        if console.config.skip_acl || principal.ids.iter().any(|id| id.scheme == SUPER) {
             return found;
         }
         let (mut protected, hasher) = (HashSet::new(), RandomState::new());
+        let (mut known, mut last) = (HashSet::new(), Zxid::ZERO);
         for log in console.latest_logs().iter().rev() {
-            console.scan_log(log, &mut |header, write| {
+            if has_gap(last, log) {
+                known.clear();
+            }
+            (_, last) = console.scan_log_to_end(log, &mut |header, write| {
                 if found.is_full || !relevant(write.path) {
                     return;
                 }
                 let hash = hasher.hash_one(write.path);
                 let kind = ChangeKind::from(write.operation);
+                if write.acl.is_some() {
+                    known.insert(hash);
+                } else if kind == ChangeKind::Deleted && !known.remove(&hash) {
+                    found.last_unknown = header.zxid;
+                }
                 let has_switched = match write.acl {
                     Some(acl) if permits(acl, PERM_READ, &principal.ids) => protected.remove(&hash),
                     Some(_) => protected.insert(hash),
@@ -144,7 +155,7 @@ impl ProtectedDeletions {
                     ChangeKind::Deleted if has_switched => found.last_deletion = Some(header.zxid),
                     _ => {}
                 }
-                found.is_full = protected.len() > MAX_PROTECTED_NODES;
+                found.is_full = protected.len().max(known.len()) > MAX_PROTECTED_NODES;
             });
         }
         found

@@ -73,6 +73,8 @@ struct Delete {
     name: String,
     /// The number of nodes in the subtree when the user confirmed the deletion.
     nodes: usize,
+    /// The zxid at which they were counted.
+    zxid: String,
 }
 
 #[derive(Deserialize)]
@@ -114,7 +116,13 @@ pub(super) fn routes() -> Router {
             .set_acl(user, &set.path, parse_revision(&set.revision)?, &acl)
             .await
     });
-    let delete = mutation(async |console, user, Delete { path, name, nodes }| {
+    let delete = mutation(async |console, user, delete: Delete| {
+        let Delete {
+            path,
+            name,
+            nodes,
+            zxid,
+        } = delete;
         if path.rsplit('/').next() != Some(&name) {
             let text = message!(
                 "error.wrong_name",
@@ -122,7 +130,9 @@ pub(super) fn routes() -> Router {
             );
             return Err(ConsoleError::Invalid(text));
         }
-        console.delete(user, &path, nodes).await
+        console
+            .delete(user, &path, nodes, Zxid(parse_id(&zxid)?))
+            .await
     });
     let undelete = mutation(async |console, user, Undelete { path, zxid }| {
         console.undelete(user, &path, Zxid(parse_id(&zxid)?)).await

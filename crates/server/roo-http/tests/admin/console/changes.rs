@@ -93,6 +93,39 @@ fn an_edit_does_not_overwrite_a_recreated_node() {
     assert_eq!(browser.post("tree/acl", &set).status, 409);
 }
 
+/// What the page sends to delete the subtree that it shows now.
+pub(super) fn confirmation(browser: &Browser<'_>, path: &str) -> Value {
+    let shown = browser.get(&format!("tree/subtree?path={path}"));
+    let name = path.rsplit('/').next();
+    json!({ "path": path, "name": name, "nodes": shown["nodes"], "zxid": shown["zxid"] })
+}
+
+#[test]
+fn a_deletion_spares_nodes_that_were_created_after_its_confirmation() {
+    let server = writing();
+    let (browser, mut client) = (browser(&server), server.client());
+    client.create("/a", b"").unwrap();
+    client.create("/a/b", b"").unwrap();
+    for recreated in [&["/a/b"][..], &["/a", "/a/b"]] {
+        let delete = confirmation(&browser, "/a");
+        for path in recreated.iter().rev() {
+            client
+                .call(1, op_code::DELETE, &wire::delete(path))
+                .unwrap();
+        }
+        for path in recreated {
+            client.create(path, b"").unwrap();
+        }
+        assert_eq!(browser.post("tree/delete", &delete).status, 409);
+    }
+    // Data that keeps changing is no obstacle.
+    let delete = confirmation(&browser, "/a");
+    client
+        .call(1, op_code::SET_DATA, &wire::set("/a", b"1"))
+        .unwrap();
+    done(&browser, "tree/delete", &delete);
+}
+
 #[test]
 fn a_deleted_subtree_can_be_restored() {
     let server = writing();
@@ -101,7 +134,9 @@ fn a_deleted_subtree_can_be_restored() {
         client.create(path, path.as_bytes()).unwrap();
     }
     let browser = browser(&server);
-    let delete = |name: &str, nodes| json!({ "path": "/a/b", "name": name, "nodes": nodes });
+    let zxid = browser.get("tree/subtree?path=/a/b")["zxid"].clone();
+    let delete =
+        |name: &str, nodes| json!({ "path": "/a/b", "name": name, "nodes": nodes, "zxid": zxid });
     assert_eq!(browser.post("tree/delete", &delete("a", 3)).status, 400);
     assert_eq!(browser.post("tree/delete", &delete("b", 2)).status, 409);
     done(&browser, "tree/delete", &delete("b", 3));
@@ -122,9 +157,8 @@ fn a_large_acl_is_not_copied_for_every_restored_node() {
         let create = wire::create_with_acl(&format!("/a/{child}"), b"", &acl, 0);
         assert_eq!(client.call(1, op_code::CREATE, &create).unwrap().error, 0);
     }
-    let delete = json!({ "path": "/a", "name": "a", "nodes": 71 });
     let browser = browser(&server);
-    done(&browser, "tree/delete", &delete);
+    done(&browser, "tree/delete", &confirmation(&browser, "/a"));
     let response = browser.post("tree/undelete", &deletion_of(&browser, "/a"));
     assert_contains(response.text(), "too much data");
 }
@@ -165,8 +199,7 @@ fn containers_and_ttl_nodes_come_back_as_such() {
     assert_eq!(save_owners(&server), owners);
 
     let browser = browser(&server);
-    let delete = json!({ "path": "/a", "name": "a", "nodes": 3 });
-    done(&browser, "tree/delete", &delete);
+    done(&browser, "tree/delete", &confirmation(&browser, "/a"));
     done(&browser, "tree/undelete", &deletion_of(&browser, "/a"));
     assert_eq!(save_owners(&server), owners);
 }

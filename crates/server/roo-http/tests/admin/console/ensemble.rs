@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Browser;
-use super::changes::{browser, deletion_of, done};
+use super::changes::{browser, confirmation, deletion_of, done};
 use super::hot_spots::{await_load, kinds, load_of};
 use crate::client::Server;
 
@@ -95,7 +95,7 @@ fn any_server_undoes_what_another_one_has_deleted() {
         &json!({ "path": "/a", "data": "MQ==" }),
     );
     await_response(&two, "tree", |it| it["children"][0]["name"] == "a");
-    let delete = json!({ "path": "/a", "name": "a", "nodes": 1 });
+    let delete = confirmation(&one, "/a");
     done(&one, "tree/delete", &delete);
     let undelete = deletion_of(&two, "/a");
     // The log can be ahead of the tree.

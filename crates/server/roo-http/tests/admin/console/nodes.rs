@@ -3,11 +3,14 @@
 use roo_config::admin::ConsoleMode;
 use roo_config::auth::DigestAlgorithm;
 use roo_proto::op_code;
+use roo_store::disk::OsDisk;
+use roo_store::file_name::list_logs;
+use roo_testkit::wait::await_true;
 use roo_testkit::wire::{self, Client, create, delete, set};
 use serde_json::{Value, json};
 
 use super::Browser;
-use super::changes::done;
+use super::changes::{confirmation, done};
 use crate::client::{Server, setup};
 
 const EPHEMERAL: i32 = 1;
@@ -146,7 +149,7 @@ fn names_below_a_node_that_may_not_be_listed_stay_hidden() {
     let mut holder = client_of_ann(&server);
     let lock = create("/top/ann/hidden/_c_1-lock-0000000001", b"", EPHEMERAL);
     assert_eq!(holder.call(1, op_code::CREATE, &lock).unwrap().error, 0);
-    let gone = json!({ "path": "/top/ann/hidden/gone", "name": "gone", "nodes": 1 });
+    let gone = confirmation(&ann, "/top/ann/hidden/gone");
     done(&ann, "tree/delete", &gone);
     let stranger = Browser::open(&server);
     for call in [
@@ -361,5 +364,42 @@ fn a_deletion_does_not_reveal_what_was_protected() {
                 .to_string()
                 .contains("aGVycw==")
         );
+    }
+}
+
+#[test]
+fn a_history_stays_hidden_after_the_log_with_its_acl_is_purged() {
+    // The parent's ACL is in the oldest log, and the node's own in one between two others.
+    for (protected, purged) in [("/a", 0), ("/a/b", 1)] {
+        let server = Server::start(|config| (config.snap_count, config.purge_interval_ms) = (4, 0));
+        let mut client = client_of_ann(&server);
+        let logs = || list_logs(&OsDisk, &server.dir.path().join("version-2")).unwrap();
+        let mut ask = |op, body: &[u8]| {
+            let count = logs().len();
+            assert_eq!(client.call(1, op, body).unwrap().error, 0);
+            await_true("the next write goes to another log", || {
+                client.call(1, op_code::SET_DATA, &set("/", b"")).unwrap();
+                logs().len() > count + 1
+            });
+            logs()[..count + 1].to_vec()
+        };
+        let acl = wire::set_acl(protected, &[(31, "auth", "")]);
+        ask(op_code::CREATE, &create("/a", b"", 0));
+        let mut kept = 0;
+        if purged == 1 {
+            kept = ask(op_code::CREATE, &create("/a/b", b"", 0)).len();
+        }
+        let with_acl = ask(op_code::SET_ACL, &acl);
+        if purged == 0 {
+            ask(op_code::CREATE, &create("/a/b", b"", 0));
+        }
+        ask(op_code::SET_DATA, &set("/a/b", b"hers"));
+        ask(op_code::DELETE, &delete("/a/b"));
+        ask(op_code::DELETE, &delete("/a"));
+        for log in &with_acl[kept..] {
+            std::fs::remove_file(&log.path).unwrap();
+        }
+        let history = &Browser::open(&server).get("node?path=/a/b")["history"];
+        assert_eq!(history, &json!([]), "{protected}");
     }
 }
