@@ -20,7 +20,13 @@ import { clockTime, hostOf, now, reachable, treeLink, visible } from './words.js
 const PAGES = [
   ['', t('Ensemble'), ensemblePage, 'M2.5 3h11v4h-11zM2.5 9h11v4h-11zM5 5h.01M5 11h.01'],
   ['tree', t('Tree'), treePage, 'M3 2v10.5h5.5M3 6.5h5.5M9 5h4.5v3H9zM9 11h4.5v3H9z', true],
-  ['clients', t('Clients'), clientsPage, 'M8 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM3 13.5c0-2.5 2-4 5-4s5 1.5 5 4'],
+  [
+    'clients',
+    t('Clients'),
+    clientsPage,
+    'M8 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM3 13.5c0-2.5 2-4 5-4s5 1.5 5 4',
+    true,
+  ],
   ['locks', t('Locks'), locksPage, 'M3.5 7.5h9v6h-9zM5.5 7.5V5a2.5 2.5 0 0 1 5 0v2.5', true],
   ['systems', t('Systems'), systemsPage, 'M3 3h4v4H3zM9 3h4v4H9zM3 9h4v4H3zM9 9h4v4H9z', true],
   ['hot', t('Hot spots'), hotPage, 'M3 13.5V9M6.5 13.5V3M10 13.5V6.5M13.5 13.5v-3', true],

@@ -55,9 +55,8 @@ export function clientsPage(app) {
       const rest = facts.value?.filter === filter ? facts.value.rest : [];
       return { ...first, filter, rest, next: rest.length > 0 ? facts.value.next : first.next };
     });
-  /** Finds names of clients, which only users who may see nodes are told. */
+  /** Finds names of clients in the nodes of locks and systems. */
   async function findNames() {
-    if (app.me.needs_login) return;
     const { locks = [], systems = [] } = await get('locks').catch(() => ({}));
     const clients = locks.flatMap(({ holders, waiting }) => [...holders, ...waiting]);
     for (const { system, members } of systems) {
@@ -75,7 +74,7 @@ export function clientsPage(app) {
   /** The server has to read its logs for this, so it's only done once. */
   const loadActivity = () => {
     activity.clear();
-    if (isSession(filter) && !app.me.needs_login) activity.load(() => get('client', { session: filter }));
+    if (isSession(filter)) activity.load(() => get('client', { session: filter }));
   };
   const search = calm(() => {
     loadActivity();

@@ -19,7 +19,7 @@ use roo_server::client::admin_call::Arguments;
 
 use super::authorization::has_admin_token;
 use super::caller::Caller;
-use super::data_commands::{CommandError, authorize_paths};
+use super::data_commands::{CommandError, authorize_details, authorize_paths};
 use super::response::{JSON, error_page, respond};
 use super::state::{AppState, Backend};
 
@@ -78,10 +78,19 @@ impl AppState {
         &self,
         admin: &Arc<Admin>,
         caller: &Caller,
-        name: String,
+        mut name: String,
         head: &Parts,
     ) -> Response {
         let command = Command::on_admin_port(&name);
+        if let Some(command) = command
+            && let Err(error) = authorize_details(admin, caller, &head.headers, command).await
+        {
+            if command.name() != "stats" {
+                return error.response(command);
+            }
+            // Probes use `stats`, so they get its response without the list of clients.
+            name = "server_stats".into();
+        }
         let viewer = match command {
             Some(command) => match authorize_paths(admin, caller, &head.headers, command).await {
                 Ok(viewer) => viewer.map(|it| (it, command)),

@@ -11,7 +11,7 @@ use roo_base::caller::Denied;
 use roo_gateway::Problem;
 use roo_proto::acl::Id;
 use roo_proto::ids::SessionId;
-use roo_server::access::{Principal, Refusal, Right};
+use roo_server::access::{Principal, Refusal, Right, check_details};
 use roo_server::admin::command::{AuthorizeError, Command, HttpHandler};
 use roo_server::admin::response::{Failure, Pairs};
 use roo_server::admin::{Admin, json};
@@ -247,11 +247,41 @@ pub(super) async fn authorize_paths(
         return Ok(Some(principal));
     };
     audit(admin, &principal, command, Outcome::Failure);
+    Err(refusal_without_word(refusal, word))
+}
+
+/// Checks that the caller may see the settings or clients that a public command shows.
+// Compat: C-211 in differences.md: Apache's AdminServer shows them to everybody.
+pub(super) async fn authorize_details(
+    admin: &Admin,
+    caller: &Caller,
+    headers: &HeaderMap,
+    command: &Command,
+) -> Result<(), CommandError> {
+    let config = admin.current_config();
+    let Some(word) = command
+        .word_with_details
+        .filter(|it| !config.allows_word(it))
+    else {
+        return Ok(());
+    };
+    let mut principal = authorization::connection_principal(admin, caller, headers);
+    if authorization::has_admin_token(admin, headers) {
+        principal.add_token();
+    } else if check_details(&config, &principal).is_err() {
+        let login = authorization::log_in(admin, &mut principal, headers, &caller.login).await;
+        login.map_err(CommandError::from_failed_login)?;
+    }
+    check_details(&config, &principal).map_err(|refusal| refusal_without_word(refusal, word))
+}
+
+/// The refusal of a command that everybody could use if the four-letter `word` were enabled.
+fn refusal_without_word(refusal: Refusal, word: &str) -> CommandError {
     let mut error = CommandError::from_refusal(refusal);
     error.reason = error.reason.map(|reason| {
-        format!("{reason}; to show these paths to everybody, add {word} to 4lw.commands.whitelist")
+        format!("{reason}; to show this to everybody, add {word} to 4lw.commands.whitelist")
     });
-    Err(error)
+    error
 }
 
 /// The name of a caller in the log.

@@ -28,6 +28,9 @@ pub struct Command {
     /// The command's four-letter word, if its response has paths that ACLs may protect. The admin
     /// port then needs [`Right::SeeAll`], unless the operator has enabled this word.
     pub word_with_paths: Option<&'static str>,
+    /// A four-letter word that shows as much, if the response has settings or describes clients. The
+    /// admin port then applies [`crate::access::check_details`], unless the operator has enabled it.
+    pub word_with_details: Option<&'static str>,
     pub(super) handler: Handler,
     /// Produces the response to the command's four-letter word, if it has one.
     /// `4lw.commands.whitelist` must allow the word.
@@ -71,7 +74,8 @@ pub const COMMANDS: &[Command] = &[
     public(&["configuration", "conf", "config"], |admin, _| {
         json(admin.configuration())
     })
-    .text(Admin::configuration_text),
+    .text(Admin::configuration_text)
+    .with_details("conf"),
     public(&["connection_stat_reset", "crst"], |admin, _| {
         admin.reset_connections();
         json(())
@@ -83,7 +87,8 @@ pub const COMMANDS: &[Command] = &[
     public(&["connections", "cons"], |admin, _| {
         json(admin.connections())
     })
-    .text(Admin::connections_text),
+    .text(Admin::connections_text)
+    .with_details("cons"),
     client_port(&["console_exchange"], Right::Login, tunnels::exchange),
     client_port(&["console_open"], Right::Login, tunnels::open).audited(),
     client_port(&["credentials"], Right::Superuser, credentials::report),
@@ -101,6 +106,7 @@ pub const COMMANDS: &[Command] = &[
         json(environment::environment())
     })
     .text(|_| environment::text())
+    .with_details("envi")
     .without_leader(),
     client_port(&["events"], Right::SeeAll, run_in_console),
     four_letter_only(&["ftfl"], Admin::feature_flags),
@@ -112,7 +118,8 @@ pub const COMMANDS: &[Command] = &[
     public(&["hash"], |admin, _| json(admin.digests())).text(Admin::digests_text),
     public(&["initial_configuration", "icfg"], |admin, _| {
         json(object! { initial_configuration: admin.initial_configuration() })
-    }),
+    })
+    .with_details("conf"),
     public(&["is_read_only", "isro"], |admin, _| {
         json(object! { read_only: admin.is_read_only() })
     })
@@ -153,7 +160,9 @@ pub const COMMANDS: &[Command] = &[
         admin.reset_server_stats();
         "Server stats reset.\n".into()
     }),
-    public(&["stats", "stat"], |admin, _| json(admin.stats())).text(Admin::stats_text),
+    public(&["stats", "stat"], |admin, _| json(admin.stats()))
+        .text(Admin::stats_text)
+        .with_details("stat"),
     // Compat: C-70 in differences.md: Apache's server has no such command.
     public(&["status", "peer"], |admin, _| json(admin.status()))
         .text(Admin::status_text)
@@ -161,6 +170,7 @@ pub const COMMANDS: &[Command] = &[
     public(&["system_properties", "sysp"], |admin, _| {
         json(admin.system_properties())
     })
+    .with_details("envi")
     .without_leader(),
     client_port(&["tenant_list"], Right::ChangeAll, tenants::list),
     client_port(&["undo"], Right::ChangeRoot, run_in_console).audited(),
@@ -206,6 +216,7 @@ const fn row(names: &'static [&'static str], right: Right, handler: Handler) -> 
         is_audited: matches!(handler, Handler::AdminPort(_)),
         needs_leader: matches!(handler, Handler::Public(_) | Handler::AdminPort(_)),
         word_with_paths: None,
+        word_with_details: None,
         handler,
         text: None,
     }
@@ -235,6 +246,11 @@ impl Command {
 
     const fn with_paths(mut self, word: &'static str) -> Self {
         self.word_with_paths = Some(word);
+        self
+    }
+
+    const fn with_details(mut self, word: &'static str) -> Self {
+        self.word_with_details = Some(word);
         self
     }
 

@@ -53,6 +53,7 @@ fn a_check_names_the_upgrade_steps_that_apply() {
     assert_eq!(notes(&[]), "");
     let opened = notes(&["-Dadmin.serverAddress=0.0.0.0"]);
     assert_contains(&opened, "watches_by_path now need a login");
+    assert_contains(&opened, "commands that show settings or clients");
     assert_contains(&opened, "restore now needs the admin token");
     let hosts = server.address.to_string();
     Output::of(roo().args(["-s", &hosts, "setAcl", "/", "ip:10.0.0.1:cdrwa"])).assert_code(0);

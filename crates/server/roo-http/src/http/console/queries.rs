@@ -43,7 +43,7 @@ pub(super) fn routes() -> Router {
     let log = query(Public, async |console, user, _| {
         Ok(console.latest_events(user).await)
     });
-    let clients = query(Public, async |console, _, mut query| {
+    let clients = query(Nodes, async |console, _, mut query| {
         let after = parameter(&mut query, "after");
         let after = after.map(|after| session_id("after", &after)).transpose()?;
         let mut filter = query.take("filter").unwrap_or_default();

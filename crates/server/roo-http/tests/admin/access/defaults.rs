@@ -237,3 +237,42 @@ fn only_the_operator_restores_unless_the_configuration_enables_the_command() {
         assert_eq!(has_advice, !is_enabled);
     }
 }
+
+#[test]
+fn other_machines_see_neither_the_settings_nor_the_clients() {
+    let server = Deployment::with_defaults(CONTAINER);
+    let owner = server.hide_secrets("/vault");
+    let session = format!("{:x}", owner.session);
+    let data_dir = server.dir.path().display().to_string();
+    let shown = |identity| {
+        let caller = Caller::new(&server, identity);
+        let names = ["conf", "cons", "envi", "icfg", "stat", "sysp"].into_iter();
+        Vec::from_iter(names.filter(|name| {
+            let target = format!("/commands/{name}");
+            let response = caller.http("GET", &target, &caller.command_login(), "");
+            response.status == 200 && (*name != "stat" || response.text().contains("remote_socket"))
+        }))
+    };
+    assert_eq!(shown(Identity::BehindProxy), [""; 0]);
+    assert_eq!(shown(Identity::Token).len(), 6);
+    let stranger = Caller::new(&server, Identity::BehindProxy);
+    for (request, reply) in replies(&server, &stranger, "/vault") {
+        let text = String::from_utf8_lossy(&reply);
+        assert!(!text.contains(&session), "{request}: {text}");
+    }
+    // A health check in the container, and a probe from outside.
+    let local = Caller::new(&server, Identity::Anonymous);
+    assert_contains(
+        local.http("GET", "/commands/conf", "", "").text(),
+        &data_dir,
+    );
+    let probe = stranger.http("GET", "/commands/stat", "", "");
+    assert_eq!(probe.status, 200);
+    assert_contains(probe.text(), "\"error\" : null");
+    let refused = stranger.http("GET", "/commands/conf", "", "");
+    assert_contains(refused.text(), "add conf to 4lw.commands.whitelist");
+
+    let server = Deployment::with_defaults(&format!("{CONTAINER}\n{MONITORED}"));
+    let monitor = Caller::new(&server, Identity::BehindProxy);
+    assert_eq!(monitor.http("GET", "/commands/conf", "", "").status, 200);
+}

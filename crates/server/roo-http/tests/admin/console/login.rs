@@ -102,7 +102,7 @@ fn a_server_with_enforced_logins_shows_no_nodes_without_one() {
     });
     let mut browser = Browser::open(&server);
     assert_eq!(browser.get("me")["needs_login"], true);
-    for call in ["tree", "node", "locks", "hot", "tree/subtree"] {
+    for call in ["tree", "node", "locks", "hot", "tree/subtree", "clients"] {
         assert_eq!(browser.try_get(call).status, 401, "{call}");
     }
     assert_eq!(browser.try_get("ensemble").status, 200);
