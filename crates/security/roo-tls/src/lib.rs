@@ -55,7 +55,7 @@ pub use describe::{Description, describe};
 pub use error::{TlsError, Warning};
 pub use keys::{SslKeys, StoreKeys};
 pub use lifetime::{ItemKind, Lifetime, LoadedItem};
-pub use names::{Names, hosts_overlap, names};
+pub use names::{Names, hosts_overlap, names, server_names};
 pub use refusal::explain;
 pub use reload::Tls;
 pub use server::ServerTls;

@@ -6,8 +6,9 @@ use rustls::pki_types::{CertificateDer, DnsName};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-use crate::certificate::parse;
+use crate::certificate::{is_usable_by, parse};
 use crate::error::TlsError;
+use crate::settings::Side;
 
 /// Host names and addresses from `subjectAltName`, or the common name if there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +28,18 @@ pub fn names(certificate: &CertificateDer<'_>) -> Result<Names, TlsError> {
         None => {}
     }
     Ok(names)
+}
+
+/// Like [`names`], for a certificate that claims to belong to a server. If it's only valid for clients,
+/// its common name is that of a user, who must not pass for a host of the same name.
+// Compat: C-393 in differences.md: Apache ZooKeeper takes that name for a host.
+pub fn server_names(certificate: &CertificateDer<'_>) -> Result<Names, TlsError> {
+    let error = |problem| TlsError::new("hostnameVerification", problem);
+    let parsed = parse(certificate).map_err(error)?;
+    if is_usable_by(&parsed, Side::Server) {
+        return names(certificate);
+    }
+    alternative_names(&parsed).map_err(error)
 }
 
 /// A certificate's common name, interpreted as a host.

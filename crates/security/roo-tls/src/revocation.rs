@@ -14,6 +14,7 @@ use x509_parser::oid_registry::OID_X509_EXT_CRL_DISTRIBUTION_POINTS;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
+use crate::der::SEQUENCE;
 use crate::lifetime::Lifetime;
 
 /// A revocation list, with the fields that webpki doesn't expose.
@@ -35,6 +36,16 @@ impl RevocationList {
             lifetime: parsed.and_then(Lifetime::of_revocation_list),
         })
     }
+}
+
+/// The revocation lists in a PEM or DER file, each in DER.
+pub(crate) fn lists_in(file: &[u8]) -> Vec<Vec<u8>> {
+    if file.first() == Some(&SEQUENCE) {
+        return vec![file.to_vec()];
+    }
+    let sections = pem::parse_many(file).unwrap_or_default().into_iter();
+    let sections = sections.filter(|section| section.tag() == "X509 CRL");
+    sections.map(pem::Pem::into_contents).collect()
 }
 
 /// The authority key identifier among the extensions of a certificate or a list.

@@ -12,8 +12,10 @@ pub struct TlsSettings {
     pub client_key_store: Option<StoreSettings>,
     /// The private key in PEM, if `key_store` is a PEM file that doesn't contain it.
     pub key_file: Option<PathBuf>,
-    /// The CAs that are trusted to issue peers' certificates. `None` means the system's CAs.
+    /// The CAs that are trusted to issue peers' certificates.
     pub trust_store: Option<StoreSettings>,
+    /// Whether the system's CAs are trusted if there is no trust store. Otherwise, nobody is.
+    pub trusts_system: bool,
     /// Replaces `trust_store` on the side that accepts connections.
     pub server_trust_store: Option<StoreSettings>,
     /// The key store of a server on this machine. Its certificate is trusted regardless of its
@@ -59,6 +61,7 @@ impl Default for TlsSettings {
             client_key_store: None,
             key_file: None,
             trust_store: None,
+            trusts_system: true,
             server_trust_store: None,
             local_server: None,
             protocol: None,

@@ -5,11 +5,10 @@ use rustls::pki_types::CertificateDer;
 use rustls::{DistinguishedName, RootCertStore};
 
 use crate::certificate::{is_authority, is_version_1_root, parse};
-use crate::der;
 use crate::error::{TlsError, Warning};
 use crate::files::{CRL_FILES, Files, StoreFile};
 use crate::lifetime::{ItemKind, LoadedItem};
-use crate::revocation::RevocationList;
+use crate::revocation::{RevocationList, lists_in};
 use crate::settings::{Pinning, Role, TlsSettings};
 use crate::store;
 
@@ -34,7 +33,7 @@ pub(crate) struct Trust {
 
 impl Trust {
     /// Loads the trust store. Without one, trusts the local server's certificate if that is
-    /// configured, or else the system's CAs.
+    /// configured, or else the system's CAs if the settings allow that.
     pub(crate) fn load(
         settings: &TlsSettings,
         files: &Files,
@@ -43,7 +42,9 @@ impl Trust {
         let (crls, items) = revocation_lists(settings, files, warnings)?;
         let mut trust = match (&files.trust_store, &files.local_server) {
             (Some(file), _) => Self::from_store(file, warnings)?,
-            (None, None) if settings.pinning.is_none() => Self::from_system()?,
+            (None, None) if settings.pinning.is_none() && settings.trusts_system => {
+                Self::from_system()?
+            }
             (None, _) => Self {
                 authorities: RootCertStore::empty(),
                 pinned: Vec::new(),
@@ -159,13 +160,7 @@ fn revocation_lists(
     }
     let (mut lists, mut items) = (Vec::new(), Vec::new());
     for (path, bytes) in &files.crls {
-        let found = if bytes.first() == Some(&der::SEQUENCE) {
-            vec![bytes.clone()]
-        } else {
-            let sections = pem::parse_many(bytes).unwrap_or_default().into_iter();
-            let sections = sections.filter(|section| section.tag() == "X509 CRL");
-            sections.map(pem::Pem::into_contents).collect()
-        };
+        let found = lists_in(bytes);
         if found.is_empty() {
             let text = format!("{} contains no revocation list", path.display());
             return Err(TlsError::new(CRL_FILES, text));

@@ -33,8 +33,9 @@ settings! {
         /// File with the server's private key and its certificates. New contents take effect at
         /// once.
         "ssl.keyStore.location".store(), "none";
-        /// File with the certificates of the CAs that issue the clients' certificates.
-        "ssl.trustStore.location".store(), "the system's CAs";
+        /// File with the certificates of the CAs that issue the clients' certificates. Without it,
+        /// no client's certificate is accepted.
+        "ssl.trustStore.location".store(), "none";
         /// Replaces `ssl.trustStore.location` as the CAs of the clients' certificates.
         "ssl.server.trustStore.location".store(), "ssl.trustStore.location";
         /// File with the private key and certificate that `roo server --status` connects with.

@@ -67,7 +67,6 @@ impl ServerConfig {
                 .all(|it| [SASL, X509].contains(&it.as_str()));
         let has_tls = is_reachable(tls.secure_address);
         let is_tls_anonymous = has_tls && tls.ssl.client_auth != ClientAuth::Need;
-        let has_own_ca = tls.ssl.trust_store.is_some() || tls.ssl.server_trust_store.is_some();
         let mut open = Vec::new();
         if is_reachable(self.client_address) && !needs_login && !is_strict {
             open.push(message!(
@@ -88,12 +87,6 @@ impl ServerConfig {
                 "secureClientPort needs no login (set ssl.clientAuth=need)"
             ));
         }
-        if has_tls && tls.ssl.client_auth != ClientAuth::None && !has_own_ca {
-            open.push(message!(
-                "open.public_ca",
-                "any public CA can issue a client's certificate (set ssl.trustStore.location)"
-            ));
-        }
         if self.has_open_peer_port(has_secret) {
             open.push(message!(
                 "open.peer_port",
@@ -104,7 +97,7 @@ impl ServerConfig {
         if !is_strict && is_reachable(self.admin.address) && !self.admin.need_client_auth {
             open.push(message!(
                 "open.admin_port",
-                "the admin port shows sessions and paths (set admin.serverAddress=127.0.0.1)"
+                "the admin port shows metrics and warnings to everybody (set admin.serverAddress=127.0.0.1)"
             ));
         }
         open.extend(self.open_features(is_tls_anonymous));

@@ -19,7 +19,7 @@ use roo_credentials::trust_store::TrustStore;
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::ServerId;
 use roo_tls::pki::endorsed_keys;
-use roo_tls::{Names, explain, names};
+use roo_tls::{Names, explain, server_names};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError};
 use socket2::SockRef;
@@ -251,7 +251,7 @@ fn peer_of(stream: &TlsStream<Socket>) -> Result<TlsPeer, BoxError> {
     };
     let certificates = stream.get_ref().1.peer_certificates();
     let certificate = certificates.and_then(<[_]>::first);
-    let names = certificate.map(names).transpose()?;
+    let names = certificate.map(server_names).transpose()?;
     let keys = endorsed_keys(certificates.unwrap_or_default());
     Ok(TlsPeer {
         names,

@@ -12,8 +12,8 @@ use roo_testkit::wire::{Client, ConnectRequest};
 use roo_tls::pki::Authority;
 use roo_tls::validity::Validity;
 
-use crate::support::process::{Server, configure, roo};
-use crate::support::{Fixture, Output, args, command};
+use crate::support::process::{Server, configure, roo, server_command};
+use crate::support::{Background, Fixture, Output, args, command};
 
 fn cert(dir: &Path, words: &[&str]) -> Output {
     Output::of(roo().arg("cert").args(words).current_dir(dir))
@@ -383,4 +383,93 @@ fn users_log_in_and_own_their_nodes() {
     login("bob", "bobsecret", &["get", "/own"]).refused(1, denied);
     fixture.roo(&["get", "/own"]).refused(1, denied);
     login("bob", "annsecret", &["get", "/own"]).refused(1, "rejects the user or the password");
+}
+
+#[test]
+fn a_revoked_certificate_is_not_renewed() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    ok(path, &["ca"]);
+    ok(path, &["client", "bob"]);
+    let alice = authority(path).client("alice", valid(-1, 9)).unwrap();
+    fs::write(path.join("client-alice.pem"), alice.key_store()).unwrap();
+    let expired_list = authority(path).revoke(&[&alice], valid(-9, -1)).unwrap();
+    fs::write(path.join("ca.crl"), expired_list).unwrap();
+    cert(path, &["renew", "client-alice.pem"]).refused(2, "its certificate is revoked in");
+    ok(path, &["renew", "client-bob.pem"]);
+    fs::write(path.join("ca.crl"), "404").unwrap();
+    cert(path, &["renew", "client-bob.pem"]).refused(2, "it isn't a revocation list");
+}
+
+#[test]
+fn no_certificate_is_a_login_just_because_the_system_trusts_its_ca() {
+    for (mode, effect) in [("want", "are ignored"), ("need", "TLS are refused")] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path();
+        for line in ["ca", "server 127.0.0.1", "client alice"] {
+            ok(path, &args(line));
+        }
+        let (shown, port) = (path.display(), free_ports(1).unwrap()[0]);
+        let lines = format!(
+            "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nssl.clientAuth={mode}\n\
+             ssl.keyStore.location={shown}/server-127.0.0.1.pem\n"
+        );
+        configure(path, &lines);
+        let serve = || {
+            let mut command = server_command(path);
+            command.env("SSL_CERT_FILE", path.join("ca.pem"));
+            command
+        };
+        Output::of(serve().arg("--check"))
+            .assert_code(0)
+            .assert_err(effect);
+        let server = Server::start(serve());
+        assert!(server.session().exists("/").unwrap());
+        let alice = as_alice(&format!("127.0.0.1:{port}"), path, "whoami");
+        assert_eq!(alice.code == Some(0), mode == "want", "{alice:?}");
+        assert!(!alice.out.contains("alice"), "{alice:?}");
+        if mode == "need" {
+            let only_tls = format!("dataDir={shown}/other\n{lines}");
+            fs::write(path.join("zoo.cfg"), only_tls).unwrap();
+            Output::of(serve().arg("--check"))
+                .assert_code(2)
+                .assert_err("no client could connect");
+        }
+    }
+}
+
+#[test]
+fn neither_a_clients_certificate_nor_the_systems_cas_make_a_member() {
+    let [one, two] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let pki = one.path();
+    ok(pki, &["ca"]);
+    ok(pki, &["client", "127.0.0.1"]);
+    let issued = authority(pki).server(&["127.0.0.1"], valid(-1, 9)).unwrap();
+    fs::write(pki.join("server.pem"), issued.key_store()).unwrap();
+    let (shown, ports) = (pki.display(), free_ports(4).unwrap());
+    let member = |dir: &Path, id: &str, more: &str| {
+        let lines = format!(
+            "initLimit=10\nsyncLimit=5\nserver.1=127.0.0.1:{}:{}\nserver.2=127.0.0.1:{}:{}\n\
+             sslQuorum=true\nssl.quorum.keyStore.location={shown}/server.pem\n{more}\n",
+            ports[0], ports[1], ports[2], ports[3]
+        );
+        configure(dir, &lines);
+        fs::create_dir_all(dir.join("data")).unwrap();
+        fs::write(dir.join("data/myid"), id).unwrap();
+        server_command(dir)
+    };
+    let check = |more: &str| Output::of(member(two.path(), "2", more).arg("--check"));
+    check("")
+        .assert_code(2)
+        .assert_err("any of the system's CAs");
+    let trusted = format!("ssl.quorum.trustStore.location={shown}/ca.pem");
+    let as_client =
+        format!("{trusted}\nssl.quorum.client.keyStore.location={shown}/client-127.0.0.1.pem");
+    check(&as_client)
+        .assert_code(2)
+        .assert_err("other servers would refuse this one");
+    let first = Background::start(member(pki, "1", &trusted));
+    let unchecked = format!("{as_client}\nssl.quorum.hostnameVerification=false");
+    let _second = Background::start(member(two.path(), "2", &unchecked));
+    first.await_log("its certificate is for nobody");
 }

@@ -66,7 +66,7 @@ pub(super) fn admit(dir: &Path, name: &str, new: &Description) -> Result<PathBuf
              --operator for a superuser's credentials"
         ))
     );
-    // Between servers, a client's common name counts as a host name.
+    // Apache's servers, and ours before 0.7.0, take a client's common name for a host name.
     let (own, others) = (hosts(new), hosts_of_other_kind(dir, new));
     let is_own = |other: &&String| own.iter().any(|it| hosts_overlap(it, other));
     if let Some(host) = others.iter().find(is_own) {

@@ -1,6 +1,7 @@
 //! `roo cert renew`. The files may come from the applications, so their content isn't trusted: the CA
 //! must have issued each certificate, and the command line must name its identity.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,7 @@ use clap::Args;
 use roo_command::failure::Failure;
 use roo_command::output::Output;
 use roo_command::terminal;
-use roo_tls::pki::IssuedCertificate;
+use roo_tls::pki::{IssuedCertificate, Verified};
 use roo_tls::validity::Validity;
 use roo_tls::{Description, describe};
 use serde_json::json;
@@ -51,7 +52,7 @@ pub(super) fn run(dir: &Path, arguments: &RenewArguments, out: &mut Output) -> R
     let (signer, validity) = (Signer::open(dir)?, Validity::days(now(), arguments.days));
     let mut renewals = Vec::new();
     for file in &arguments.files {
-        let renewal = prepare(file, arguments, &signer, validity).map_err(|error| {
+        let renewal = prepare(dir, file, arguments, &signer, validity).map_err(|error| {
             Failure::usage(format!(
                 "cannot renew {}: {error:#}. No file was changed",
                 file.display()
@@ -99,6 +100,7 @@ pub(super) fn run(dir: &Path, arguments: &RenewArguments, out: &mut Output) -> R
 }
 
 fn prepare(
+    dir: &Path,
     file: &Path,
     arguments: &RenewArguments,
     signer: &Signer,
@@ -117,6 +119,7 @@ fn prepare(
         ))
     };
     let (old, is_operator) = signer.verify(&text).map_err(refuse)?;
+    check_not_revoked(dir, &old)?;
     let identity = old.description().clone();
     check_requested(file, arguments, &identity, is_operator)?;
     Ok(Renewal {
@@ -129,6 +132,27 @@ fn prepare(
         password: pkcs12_password(file, owner)?,
         owner,
     })
+}
+
+/// Checks the revocation lists beside the CA: `*.crl` and `crl.pem`.
+fn check_not_revoked(dir: &Path, old: &Verified) -> Result<()> {
+    // The CA of `roo init` needs no directory.
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let is_list = path.ends_with("crl.pem") || path.extension().is_some_and(|it| it == "crl");
+        if !is_list || !path.is_file() {
+            continue;
+        }
+        let context = || format!("cannot use {} (replace it, or remove it)", path.display());
+        let list = fs::read(&path).with_context(context)?;
+        ensure!(
+            !old.is_revoked_by(&list).with_context(context)?,
+            "its certificate is revoked in {}; if its owner should have a new one, delete the file \
+             and create it again",
+            path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Checks that the command line names this identity, with an option or else with the file's name.

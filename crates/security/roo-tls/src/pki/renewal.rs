@@ -4,18 +4,28 @@
 use pem::Pem;
 use rcgen::{DistinguishedName, DnType, KeyPair, SigningKey as _};
 use rustls::pki_types::CertificateDer;
+use x509_parser::prelude::FromDer as _;
+use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::x509::X509Name;
 
 use super::{Authority, IssuedCertificate, PkiError, Usage, to_der};
 use crate::certificate::{has_signed, is_usable_by, parse};
 use crate::describe::Description;
+use crate::revocation::lists_in;
 use crate::settings::Side;
 use crate::subject::write_name;
 use crate::validity::Validity;
 
 /// A certificate that an authority has issued, and whose private key was presented with it.
 #[derive(Clone, Debug)]
-pub struct Verified(Description, DistinguishedName);
+pub struct Verified(Description, DistinguishedName, Serial);
+
+/// What identifies a certificate in a revocation list, in DER.
+#[derive(Clone, Debug)]
+struct Serial {
+    issuer: Vec<u8>,
+    number: Vec<u8>,
+}
 
 impl Verified {
     /// Like [`Authority::verify`], for the CA with the PEM certificate `ca`.
@@ -58,7 +68,28 @@ impl Verified {
             return Err(refuse("its private key doesn't match its certificate"));
         }
         let subject = copy_name(old.subject()).ok_or_else(|| refuse(UNSUPPORTED_SUBJECT))?;
-        Ok(Self(Description::of(&old), subject))
+        let serial = Serial {
+            issuer: old.issuer().as_raw().to_vec(),
+            number: old.raw_serial().to_vec(),
+        };
+        Ok(Self(Description::of(&old), subject, serial))
+    }
+
+    /// Whether a file of revocation lists, in PEM or DER, names this certificate. A list counts even if
+    /// it has expired. Its signature isn't checked, because a forged one can only prevent a renewal.
+    pub fn is_revoked_by(&self, file: &[u8]) -> Result<bool, PkiError> {
+        let unusable = || PkiError("it isn't a revocation list".into());
+        let lists = lists_in(file);
+        let mut is_revoked = false;
+        for der in &lists {
+            let (_, list) = CertificateRevocationList::from_der(der).map_err(|_| unusable())?;
+            let mut revoked = list.iter_revoked_certificates();
+            is_revoked |= list.issuer().as_raw() == self.2.issuer
+                && revoked.any(|it| it.raw_serial() == self.2.number);
+        }
+        (!lists.is_empty())
+            .then_some(is_revoked)
+            .ok_or_else(unusable)
     }
 
     /// The content of the certificate.
@@ -78,7 +109,7 @@ impl Authority {
 
     /// Issues a certificate with a new key, and with the subject, host names and usage of `old`.
     pub fn renew(&self, old: &Verified, validity: Validity) -> Result<IssuedCertificate, PkiError> {
-        let Verified(old, subject) = old;
+        let Verified(old, subject, _) = old;
         let usage = if old.is_for_servers {
             Usage::Server
         } else {

@@ -102,7 +102,8 @@ impl Settings {
     }
 
     fn client_certificates(&mut self, config: &mut ServerConfig) -> ConfigResult<()> {
-        let tls = self.server_tls(PREFIX, config.client_tls.tls_settings());
+        let settings = self.without_public_authorities(config)?;
+        let tls = self.server_tls(PREFIX, settings);
         config.client_tls.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);
         if let Some(dir) = config
             .pki
@@ -119,6 +120,41 @@ impl Settings {
             config.pki.certificates = Some(tls.map_err(|it| self.tls_error(PREFIX, it))?);
         }
         Ok(())
+    }
+
+    /// The settings of the client ports. Without a trust store, no certificate is a login, because
+    /// anybody can get one from the system's CAs. Clients that need none still connect.
+    // Compat: C-392 in differences.md: Apache ZooKeeper accepts the certificates of all those CAs.
+    fn without_public_authorities(&mut self, config: &ServerConfig) -> ConfigResult<TlsSettings> {
+        const KEY: &str = "ssl.trustStore.location";
+        const ADVICE: &str = "name the CA of the clients' certificates, or set ssl.clientAuth=none";
+        let mut settings = config.client_tls.tls_settings();
+        settings.trusts_system = false;
+        let has_own_ca = settings.trust_store.is_some() || settings.server_trust_store.is_some();
+        // A missing key store is the more useful error.
+        if has_own_ca || settings.key_store.is_none() {
+            return Ok(settings);
+        }
+        let effect = match settings.client_auth {
+            ClientAuth::None => return Ok(settings),
+            ClientAuth::Want => {
+                settings.client_auth = ClientAuth::None;
+                "clients' certificates are ignored"
+            }
+            ClientAuth::Need if config.client_address.is_some() => {
+                "all clients that use TLS are refused"
+            }
+            ClientAuth::Need => {
+                let problem = format!(
+                    "no client could connect, because the system's CAs aren't trusted: {ADVICE}"
+                );
+                return Err(self.custom_error(KEY, problem));
+            }
+        };
+        self.warnings.push(format!(
+            "{KEY} isn't set, and the system's CAs aren't trusted, so {effect}: {ADVICE}"
+        ));
+        Ok(settings)
     }
 
     fn secure_address(
