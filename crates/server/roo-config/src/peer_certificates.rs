@@ -73,16 +73,6 @@ impl PeerCertificates {
             });
         }
         let (server, new_warnings) = ServerTls::load(settings.clone())?;
-        // Compat: C-392 in differences.md: Apache ZooKeeper falls back to the system's CAs.
-        let has_own_ca = settings.trust_store.is_some() || settings.server_trust_store.is_some();
-        if config.requires_peer_certificate() && !has_own_ca {
-            return Err(TlsError {
-                key: "trustStore.location",
-                problem: "name the CA of the servers' certificates: otherwise any of the system's \
-                          CAs could issue one that gives access to all data"
-                    .into(),
-            });
-        }
         warnings.extend(new_warnings);
         let (client, new_warnings) = ClientTls::load(settings)?;
         // The server side and the client side may read the same files, so skip duplicate warnings.

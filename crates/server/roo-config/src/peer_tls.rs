@@ -29,8 +29,7 @@ settings! {
         /// name the host in this server's line and be valid for servers, and for clients unless
         /// there is a second one in `ssl.quorum.client.keyStore.location`.
         "ssl.quorum.keyStore.location".store(), "none";
-        /// File with the certificates of the CAs that issue the servers' certificates. A server
-        /// that requires certificates of the others needs it, or `ssl.quorum.server.trustStore.location`.
+        /// File with the certificates of the CAs that issue the servers' certificates.
         "ssl.quorum.trustStore.location".store(), "the system's CAs";
         /// Replaces `ssl.quorum.keyStore.location` when this server connects to others. Its
         /// certificate must name the same host.

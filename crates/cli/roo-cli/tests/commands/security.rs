@@ -439,7 +439,7 @@ fn no_certificate_is_a_login_just_because_the_system_trusts_its_ca() {
 }
 
 #[test]
-fn neither_a_clients_certificate_nor_the_systems_cas_make_a_member() {
+fn a_clients_certificate_makes_no_member() {
     let [one, two] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let pki = one.path();
     ok(pki, &["ca"]);
@@ -459,9 +459,6 @@ fn neither_a_clients_certificate_nor_the_systems_cas_make_a_member() {
         server_command(dir)
     };
     let check = |more: &str| Output::of(member(two.path(), "2", more).arg("--check"));
-    check("")
-        .assert_code(2)
-        .assert_err("any of the system's CAs");
     let trusted = format!("ssl.quorum.trustStore.location={shown}/ca.pem");
     let as_client =
         format!("{trusted}\nssl.quorum.client.keyStore.location={shown}/client-127.0.0.1.pem");
