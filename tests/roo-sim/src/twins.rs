@@ -176,7 +176,8 @@ impl Run {
         }
     }
 
-    /// The twin replaces its original. One that was only paused steps back, and can return later.
+    /// The twin replaces its original. If that was only paused, one of the two then steps back, and can
+    /// return later.
     fn replace_member(&mut self) {
         let (twin, is_paused) = (OTHERS.start, self.world.rng.chance(500));
         match is_paused {
@@ -184,14 +185,28 @@ impl Run {
             false => self.world.crash(0),
         }
         self.await_service("the replacement", &[1, 2, twin]);
-        if is_paused {
-            self.world.resume(0);
-            self.run_until("the original's retreat", |world| {
-                world.transports[0].own.standing() == Standing::Waiting
-            });
-            self.world.crash(twin);
-            self.await_service("the original's return", &Vec::from_iter(MEMBERS));
+        if !is_paused {
+            return;
         }
+        // Until the twin has its vote, the original may win its place back.
+        let has_vote = self.world.rng.chance(500);
+        if has_vote {
+            self.run_until("the twin's vote", |it| it.transports[twin].own.is_intact());
+            self.pass(self.world.options.tick_ms);
+        }
+        self.world.resume(0);
+        let waits =
+            |world: &World, at: usize| world.transports[at].own.standing() == Standing::Waiting;
+        self.run_until("the retreat", |it| {
+            waits(it, 0) || (!has_vote && waits(it, twin))
+        });
+        let (loser, winner) = if waits(&self.world, 0) {
+            (0, twin)
+        } else {
+            (twin, 0)
+        };
+        self.world.crash(winner);
+        self.await_service("the second replacement", &[1, 2, loser]);
     }
 
     /// Checks that no other process has a write from position `first` on.
