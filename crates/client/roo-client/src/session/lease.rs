@@ -154,7 +154,9 @@ impl Session {
         handshake: Time,
         effects: &mut Vec<Effect>,
     ) {
-        if session != self.status.session || timeout < self.lease.timeout {
+        // A resumed session has its id before its first grant.
+        let is_first = session != self.status.session || self.lease.timeout.is_zero();
+        if is_first || timeout < self.lease.timeout {
             self.lease.timeout = timeout;
         }
         let deadline = self.lease.end_after(handshake);

@@ -88,6 +88,21 @@ fn a_holder_soon_gives_up_a_server_that_does_not_answer_its_handshake() {
 }
 
 #[test]
+fn a_resumed_session_gets_a_lease_like_a_new_one() {
+    let credentials = Some(Credentials {
+        session: SessionId(0x51),
+        password: [4; 16],
+    });
+    let mut script = Script::new(Options {
+        credentials,
+        ..options()
+    });
+    script.resolved(&[1]).opened().accept(0x51, 30_000);
+    script.tell(Event::LeaseNeeded).renewed(ErrorCode::OK);
+    assert_eq!(script.left_ms(), Script::leased().left_ms());
+}
+
+#[test]
 fn the_lease_follows_the_shortest_timeout_that_a_server_has_granted() {
     let mut script = Script::leased();
     script.broke("reset").reopened().accept(0x51, 6000);
