@@ -324,6 +324,7 @@ export default {
     '经过此代理后无法得知你的地址。请以服务器 JAAS 文件中的用户登录以查看节点，或设置 IPAuthenticationProvider.usexforwardedfor=true。',
   'error.login_required':
     '请以服务器 JAAS 文件中的用户或使用客户端证书登录以查看节点。如果允许所有能访问此端口的人查看节点，请设置 admin.api.enabled=true。',
+  'error.stale': '此服务器落后 Leader 太多：在它追上之前，请使用其他服务器。',
   'error.wrong_name': '这不是要删除的节点的名称。',
   'error.changes_off': '尚未允许修改。请先允许修改，有效期为 15 分钟。',
   'error.read_only': '此控制台为只读：设置 console=write 以允许修改。',

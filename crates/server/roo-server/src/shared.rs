@@ -169,13 +169,19 @@ impl Shared {
         passwords.is_some_and(|it| !it.sasl().users().is_empty())
     }
 
+    /// See [`roo_replica::Replica::is_stale`].
+    #[inline]
+    pub fn is_stale(&self) -> bool {
+        self.state.is_stale.load(Ordering::Acquire)
+    }
+
     /// How requests are routed. The result is valid while the caller holds the state's lock.
     #[inline]
     pub(crate) fn router(&self) -> Router {
         Router {
             is_member: self.ensemble.is_member,
             needs_read_index: self.state.needs_read_index.load(Ordering::Relaxed),
-            is_stale: self.state.is_stale.load(Ordering::Acquire),
+            is_stale: self.is_stale(),
         }
     }
 

@@ -47,11 +47,12 @@ fn a_client_with_one_address_reads_nothing_old_and_keeps_its_session() {
 
     let mut back = connect(slow, reader.resumption());
     assert_eq!(back.session, reader.session);
-    back.send(2, op::EXISTS, &read).unwrap();
-    for xid in 3..10 {
-        back.send(xid, op::SET_DATA, &wire::set("/last", &value))
-            .unwrap();
-    }
+    assert!(
+        back.call(2, op::SET_DATA, &wire::set("/last", b""))
+            .is_err()
+    );
+    let mut back = connect(slow, reader.resumption());
+    back.send(3, op::EXISTS, &read).unwrap();
     for _ in 0..3 {
         back.send(PING_XID, op::PING, &[]).unwrap();
         let reply = Reply::read(&back.receive().unwrap().unwrap()).unwrap();

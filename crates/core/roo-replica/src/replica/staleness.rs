@@ -39,6 +39,8 @@ pub(super) struct Staleness {
     /// learned of it; oldest first.
     missing: VecDeque<(Zxid, Time)>,
     is_stale: bool,
+    /// When the age last was a third of its limit or more.
+    far_behind_at: Time,
 }
 
 fn max_age_ms(zab: &Zab) -> u64 {
@@ -86,15 +88,18 @@ impl Replica {
             missing.pop_front();
         }
         // A tenth allows for the delays of pings and of this check. A stale server waits until the
-        // backlog is so short that the handshakes behind it don't time out.
-        let limit_ms = if staleness.is_stale {
+        // backlog is so short that the handshakes behind it don't time out, unless it stays moderate.
+        let age_ms = missing.front().map(|(_, at)| now.millis_since(*at));
+        if age_ms.is_some_and(|it| it >= max_ms / 3) {
+            staleness.far_behind_at = now;
+        }
+        let is_draining = staleness.is_stale && now.millis_since(staleness.far_behind_at) < max_ms;
+        let limit_ms = if is_draining {
             (max_ms / 10).min(server.config.tick_ms / 2)
         } else {
             max_ms - max_ms / 10
         };
-        let is_stale = missing
-            .front()
-            .is_some_and(|(_, at)| now.millis_since(*at) >= limit_ms);
+        let is_stale = age_ms.is_some_and(|it| it >= limit_ms);
         if core::mem::replace(&mut staleness.is_stale, is_stale) == is_stale {
             return;
         }

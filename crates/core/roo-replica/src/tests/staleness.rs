@@ -15,12 +15,16 @@ fn learner() -> Server {
 impl Server {
     /// Runs with a working link, on which the leader's first transaction doesn't arrive.
     fn lags(&mut self, ms: u64) {
+        self.lacks(1, ms);
+    }
+
+    fn lacks(&mut self, counter: u32, ms: u64) {
         self.run(ms, |this| {
             let link = this.link;
             this.zab(roo_zab::Event::Receiving { link, bytes: 1 });
             this.receive(Message::Ping {
                 round: 1,
-                zxid: Zxid::new(1, 1),
+                zxid: Zxid::new(1, counter),
                 witnessed: WitnessedZxids::new(),
                 timeout_ms: None,
                 lacks_quorum: false,
@@ -86,6 +90,17 @@ fn a_stale_learner_refuses_sessions_that_may_have_ended_and_those_of_others() {
         assert!(!learner.accepts(SECOND, session));
         assert_eq!(learner.clients.closed, [(SECOND, CloseReason::NotServing)]);
     }
+}
+
+#[test]
+fn a_learner_that_always_lags_a_little_serves_again() {
+    let mut learner = stale_learner();
+    for counter in 1..=10 {
+        assert!(learner.replica.is_stale() || counter > 7);
+        learner.lacks(counter + 1, 4000);
+        learner.commit(counter, counter.cast_signed(), &refusal());
+    }
+    assert!(!learner.replica.is_stale());
 }
 
 #[test]

@@ -12,6 +12,7 @@ use roo_server::access::Principal;
 use roo_state::access::user_name;
 use roo_state::state::State;
 use roo_state::tree::NodeId;
+use roo_units::message;
 use serde::Serialize;
 
 use super::masks::is_masked;
@@ -132,6 +133,17 @@ pub(crate) struct Subtree {
 }
 
 impl Console {
+    /// The console reads the tree directly, but must show no older data than clients get.
+    pub(crate) fn require_recent_data(&self) -> Result<(), ConsoleError> {
+        if !self.shared.is_stale() {
+            return Ok(());
+        }
+        Err(ConsoleError::Failed(message!(
+            "error.stale",
+            "This server is too far behind its leader: use another one until it has caught up."
+        )))
+    }
+
     /// Returns a node with one page of its children.
     ///
     /// # Errors

@@ -62,9 +62,10 @@ impl ServeContext<'_> {
         self.delays.awaiting_lease.insert(slot as usize);
     }
 
-    /// Answers a ping, and drops any other request, because the server's data is too old. Holding the
-    /// requests would fill the input, and hide the pings behind them. The client learns of their
-    /// loss when the server has caught up, and closes the connection.
+    /// Answers a ping, and drops a read, because the server's data is too old. Holding the
+    /// reads would fill the input, and hide the pings behind them. The client learns of their
+    /// loss when the server has caught up, and closes the connection. A write closes it at once: its
+    /// client may be releasing a lock, and a load balancer may lead it to another server.
     #[cold]
     pub(super) fn serve_while_stale(
         &mut self,
@@ -75,7 +76,7 @@ impl ServeContext<'_> {
             return Progress::Pending;
         }
         self.count_received(conn);
-        if !self.router.is_stale {
+        if !self.router.is_stale || op_code::is_write(header.op) {
             conn.end();
         } else if header.op == op_code::PING {
             // The client's watches aren't set, so a later zxid would make it skip their events.

@@ -133,6 +133,9 @@ where
         let query = Query::parse(call.uri.query());
         let work = async move |console: &Console, user: &Principal| {
             let _permit = permit;
+            if access != Access::Public {
+                console.require_recent_data()?;
+            }
             work(console, user, query).await
         };
         call.run_blocking(work).await
