@@ -217,8 +217,10 @@ impl Store {
         self.storage
             .put(&path(&new), Box::new(iter::empty()))
             .await?;
-        let old = old.iter().filter(|it| **it != new).map(path).collect();
-        self.storage.delete(old).await.map(drop)
+        let old = old.iter().filter(|it| **it != new).map(path);
+        // Old leases only expire, so a storage that refuses deletes needn't stop the backup.
+        let _ = self.storage.delete(old.take(DELETE_BATCH).collect()).await;
+        Ok(())
     }
 
     /// Uploads a segment.

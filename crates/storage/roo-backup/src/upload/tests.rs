@@ -42,6 +42,7 @@ struct FaultyStore {
     objects: Mutex<BTreeMap<String, Vec<u8>>>,
     /// The next requests' faults.
     faults: Mutex<VecDeque<Option<Fault>>>,
+    refuses_deletes: Mutex<bool>,
 }
 
 fn failed() -> BackupError {
@@ -96,7 +97,7 @@ impl Storage for FaultyStore {
 
     async fn delete(&self, paths: Vec<String>) -> Result<usize, BackupError> {
         // S3 accepts no more in one request.
-        if paths.len() > 1000 {
+        if paths.len() > 1000 || *self.refuses_deletes.lock().unwrap() {
             return Err(failed());
         }
         let mut objects = self.objects.lock().unwrap();

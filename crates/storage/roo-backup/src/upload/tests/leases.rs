@@ -118,6 +118,18 @@ async fn a_clone_of_a_quiet_server_saves_nothing_even_when_that_server_fails_lat
 }
 
 #[tokio::test]
+async fn a_storage_that_refuses_deletes_still_gets_the_changes() {
+    let (mut world, mut production) = World::with_production().await;
+    *world.objects.refuses_deletes.lock().unwrap() = true;
+    assert_eq!(world.run(LEASE_MS, [&mut production]).await, [[Holds]]);
+    let mut second = world.start(2);
+    second.data.commit(5);
+    let outcomes = world.run(3 * LEASE_MS, [&mut second]).await;
+    assert_eq!(outcomes, [[Waits, Holds]]);
+    assert_eq!(world.saved().await, 15);
+}
+
+#[tokio::test]
 async fn a_restarted_server_continues_after_a_crash_and_at_once_after_a_stop() {
     let (mut world, _crashed) = World::with_production().await;
     let mut second = world.start(2);
