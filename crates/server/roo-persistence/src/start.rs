@@ -187,7 +187,7 @@ impl Startup {
         };
         let has_initialize_file = dir.has_initialize(disk)?;
         // A member gets its data back from the others. A standalone server would serve an empty tree.
-        let is_only_copy = !self.plan.meta.cluster.was_member;
+        let is_only_copy = config.member.is_none();
         if self.plan.is_emptied && is_only_copy && config.creates_database && !has_initialize_file {
             self.plan.refuse_unless_forced(emptied(dir))?;
         }
