@@ -120,6 +120,7 @@ impl Follower {
             return Ok(());
         }
         let (mut paths, mut differing) = (vec![self.image.root.clone()], Vec::new());
+        let (mut seen, mut listed) = (BTreeSet::from_iter(paths.clone()), BTreeSet::new());
         while !paths.is_empty() {
             let client = &self.client;
             let listings = stream::iter(std::mem::take(&mut paths)).map(|path| async move {
@@ -132,9 +133,8 @@ impl Follower {
                     Err(error) if *error.kind() == ErrorKind::NoAuth => continue,
                     listing => none_if_missing(listing)?,
                 };
-                let known = self.image.nodes.get(&path).map(|it| it.stat.mzxid);
                 let Some(found) = found else { continue };
-                if known != Some(found.stat.mzxid) {
+                if self.mzxid(&path) != Some(found.stat.mzxid) {
                     differing.push((path, found.stat.mzxid));
                     continue;
                 }
@@ -143,15 +143,31 @@ impl Follower {
                     .iter()
                     .filter(|it| !(self.image.skip)(&path, it));
                 paths.extend(names.map(|name| path::join(&path, name)));
+                listed.insert(path);
             }
+            seen.extend(paths.iter().cloned());
         }
+        // A deletion counts as a change after the last known one.
+        let is_gone = |it: &str| !seen.contains(it) && listed.contains(path::parent(it));
+        let gone = self.image.nodes.iter().filter(|(path, _)| is_gone(path));
+        differing.extend(gone.map(|(path, node)| (path.clone(), node.stat.mzxid + 1)));
         // Most differences are recent changes, whose events have arrived by now.
         self.update(|_| Ok(())).await?;
-        self.is_loaded = differing.iter().all(|(path, mzxid)| {
-            let known = self.image.nodes.get(path);
-            known.is_some_and(|it| it.stat.mzxid >= *mzxid)
-        });
+        for (path, mzxid) in differing {
+            let is_missed = match self.mzxid(&path) {
+                Some(known) => known < mzxid,
+                None => matches!(self.client.exists(&path).await, Ok(Some(_))),
+            };
+            if is_missed {
+                self.is_loaded = false;
+                break;
+            }
+        }
         Ok(())
+    }
+
+    fn mzxid(&self, path: &str) -> Option<i64> {
+        self.image.nodes.get(path).map(|it| it.stat.mzxid)
     }
 
     async fn catch_up(&mut self, check: &mut impl FnMut(Size) -> Result<()>) -> Result<Zxid> {

@@ -285,4 +285,7 @@ fn a_watch_does_not_miss_nodes_that_become_readable() {
     assert_eq!(read("/app/old").unwrap(), b"1");
     as_ann("setAcl /app/old world:anyone:cdrwa");
     assert_eq!(read("/app/old").unwrap(), b"3");
+    as_ann("setAcl /app/old auth::cdrwa");
+    as_ann("delete /app/old");
+    assert_eq!(read("/app/old"), None);
 }
