@@ -232,8 +232,9 @@ pub struct Quota {
     pub bytes_per_second: Option<i64>,
     /// Limit on the number of watches that the clients of each server can have.
     pub watches: Option<i64>,
-    /// Which of `roo_proto::quota::ENFORCEABLE` were read without a mark, and so need `enforceQuota`.
-    pub(crate) inherited: [bool; 6],
+    /// The values of `roo_proto::quota::ENFORCEABLE` that were read without a mark. They need
+    /// `enforceQuota` for as long as they are unchanged.
+    pub(crate) inherited: [Option<i64>; 6],
 }
 
 /// The quota and the current usage of a subtree.

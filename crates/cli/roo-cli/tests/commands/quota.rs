@@ -91,6 +91,11 @@ fn only_those_who_administer_a_subtree_can_limit_it() {
         "to administer (a) /app",
     );
     fixture.ok(&args("--auth digest:ann:x quota set /app --nodes 1"));
+    let as_operator = |line: &str| fixture.ok(&args(&format!("--auth digest:op:x {line}")));
+    as_operator("setAcl -R /zookeeper/quota world:anyone:r,auth::cdrwa");
+    as_operator("quota set /app --nodes 2");
+    as_operator("quota delete /app");
+    as_operator("quota set /app --nodes 3");
 }
 
 #[test]

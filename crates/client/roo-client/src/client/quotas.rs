@@ -248,8 +248,8 @@ pub fn format_quota(mut quota: Quota) -> String {
         .filter_map(|(key, limit)| Some((key.into(), (*limit)?)))
         .collect();
     let mut track = StatsTrack { values };
-    for (key, is_inherited) in ENFORCEABLE.into_iter().zip(quota.inherited) {
-        if !is_inherited && track.value(key) >= 0 {
+    for (key, inherited) in ENFORCEABLE.into_iter().zip(quota.inherited) {
+        if inherited != Some(track.value(key)) && track.value(key) >= 0 {
             track.mark(key);
         }
     }
@@ -259,7 +259,7 @@ pub fn format_quota(mut quota: Quota) -> String {
 /// Whether a quota has a limit that only applies with `enforceQuota`.
 #[must_use]
 pub fn needs_setting(quota: &Quota) -> bool {
-    quota.inherited.contains(&true)
+    quota.inherited.iter().any(Option::is_some)
 }
 
 /// Replaces the limit with this key by one that applies even without `enforceQuota`.
@@ -267,8 +267,8 @@ pub fn replace_limit(quota: &mut Quota, key: &str, limit: Option<i64>) {
     if let Some((_, old)) = fields(quota).into_iter().find(|it| it.0 == key) {
         *old = limit;
     }
-    for (name, is_inherited) in ENFORCEABLE.into_iter().zip(&mut quota.inherited) {
-        *is_inherited &= name != key;
+    for (name, inherited) in ENFORCEABLE.into_iter().zip(&mut quota.inherited) {
+        inherited.take_if(|_| name == key);
     }
 }
 
@@ -279,7 +279,8 @@ pub fn parse_quota(text: &[u8]) -> Quota {
     for (key, limit) in fields(&mut quota) {
         *limit = Some(track.value(key)).filter(|limit| *limit >= 0);
     }
-    quota.inherited = ENFORCEABLE.map(|key| track.value(key) >= 0 && !track.is_marked(key));
+    quota.inherited = ENFORCEABLE
+        .map(|key| Some(track.value(key)).filter(|it| *it >= 0 && !track.is_marked(key)));
     quota
 }
 
@@ -300,7 +301,10 @@ mod tests {
             ..soft
         };
         let apaches = "count=5,bytes=-1=;byteHardLimit=7;countHardLimit=0";
-        assert_eq!(format_quota(parse_quota(apaches.as_bytes())), apaches);
+        let mut inherited = parse_quota(apaches.as_bytes());
+        assert_eq!(format_quota(inherited), apaches);
+        inherited.hard_nodes = Some(9);
+        assert!(format_quota(inherited).ends_with("=9;enforce.countHardLimit=1"));
         assert_eq!(
             format_quota(both),
             format!("{apaches};enforce.byteHardLimit=1;enforce.countHardLimit=1")

@@ -2,7 +2,7 @@
 
 use core::iter::successors;
 
-use roo_proto::acl::PERM_ADMIN;
+use roo_proto::acl::{PERM_ADMIN, PERM_CREATE, PERM_DELETE, PERM_WRITE};
 use roo_proto::error_code::ErrorCode;
 
 use super::{CheckResult, Preparer};
@@ -17,7 +17,7 @@ impl Preparer<'_> {
     pub(super) fn check_quota_node(&self, path: &str, data: Option<&[u8]>) -> CheckResult<()> {
         quota::check_text(path, data)?;
         self.check_marked_quota(path)?;
-        self.check_administrator(self.state.subtree_limited_by(path, data))?;
+        self.check_administrator(path, self.state.subtree_limited_by(path, data))?;
         if self.state.limits_too_many_subtrees(path, data) {
             return Err(ErrorCode::QUOTA_EXCEEDED);
         }
@@ -26,11 +26,20 @@ impl Preparer<'_> {
 
     /// Checks that the client may change or delete the node at `path`, if marked limits depend on it.
     pub(super) fn check_marked_quota(&self, path: &str) -> CheckResult<()> {
-        self.check_administrator(self.state.marked_subtree_of(path))
+        self.check_administrator(path, self.state.marked_subtree_of(path))
     }
 
-    /// Checks the admin permission on `top`, or on its nearest ancestor that exists.
-    fn check_administrator(&self, top: Option<&str>) -> CheckResult<()> {
+    /// Checks the admin permission on `top`, or on its nearest ancestor that exists, unless the operator's
+    /// ACLs already decide who may write the quota's node at `path`.
+    fn check_administrator(&self, path: &str, top: Option<&str>) -> CheckResult<()> {
+        let is_open = |path: &str| {
+            let changes = PERM_CREATE | PERM_DELETE | PERM_WRITE;
+            self.node(path)
+                .is_ok_and(|it| it.permits(self.state, changes, &[]))
+        };
+        if top.is_none() || !(is_open(path) || parent_of(path).is_some_and(is_open)) {
+            return Ok(());
+        }
         let nearest = successors(top, |it| parent_of(it)).find_map(|it| self.node(it).ok());
         nearest.map_or(Ok(()), |node| self.check_permission(&node, PERM_ADMIN))
     }
