@@ -94,6 +94,19 @@ fn new_ancestors_in_the_target_are_as_private_as_the_copy() {
 }
 
 #[test]
+fn a_read_only_node_is_copied_to_a_new_chroot() {
+    let [from, to] = servers();
+    from.ok(&["create", "/app", "v", "world:anyone:r"]);
+    copy_once(&format!("{}/app", from.hosts), &format!("{}/app", to.hosts)).assert_code(0);
+    for command in ["get", "getAcl"] {
+        assert_eq!(
+            to.ok(&[command, "/app"]).out,
+            from.ok(&[command, "/app"]).out
+        );
+    }
+}
+
+#[test]
 fn other_nodes_of_the_target_are_only_deleted_if_asked() {
     let [from, to] = servers();
     session(&from).create("/a", b"new").unwrap();

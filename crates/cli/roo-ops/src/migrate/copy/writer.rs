@@ -6,12 +6,13 @@ use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use roo_client::internals::{Loss, Losses, RestoreSupport, depth, set_next_sequence};
+use roo_client::internals::{Loss, Losses, RestoreSupport, depth, set_next_sequence, with_parents};
 use roo_client::subtree::{self, Atomicity, Change, Entry, read_entry};
-use roo_client::{Client, Error, ErrorKind, NodeKind, Version};
+use roo_client::{Acl, Client, CreateOptions, Error, ErrorKind, NodeKind, Version};
 use roo_command::errors::{node_failure, operation_failure};
 use roo_command::failure::Failure;
 use roo_command::{quotas, terminal};
+use roo_proto::acl::PERM_ALL;
 use roo_proto::path;
 use roo_units::count;
 
@@ -366,8 +367,21 @@ pub(super) async fn create_chroot(source: &Client, target: &Client) -> Result<()
     let top = source.acl("/").await;
     let (acl, _) = top.map_err(|error| prefix_side("source", &node_failure(error)))?;
     tree::require_visible_acl("/", &acl)?;
-    // The chroot is the parent of any top-level path.
-    Ok(target.create_parents_with_acl("/any", &acl).await?)
+    // The chroot itself gets that ACL once its data is written, which the ACL may not allow.
+    let create = async |own: Acl| {
+        let options = CreateOptions::new(NodeKind::Persistent, vec![own]);
+        target.create("/", b"", options).await
+    };
+    let created = with_parents(target, "/", &acl, async {
+        match create(Acl::new(PERM_ALL, "auth", "")).await {
+            Err(error) if *error.kind() == ErrorKind::InvalidAcl => create(Acl::open()).await,
+            created => created,
+        }
+    });
+    let created = created.await.flatten();
+    created
+        .map(drop)
+        .map_err(|error| target_refused(&error, "/"))
 }
 
 /// Prefixes a failure's message with the side that caused it: "source" or "target".
