@@ -93,7 +93,7 @@ fn intended(name: &str, value: &str, keys: &[&'static str]) -> Option<&'static s
     let name = name.trim_prefix('d');
     let resembles = |key: &str| {
         let typos = strsim::damerau_levenshtein(name, &key.to_ascii_lowercase());
-        typos <= (key.len() / 3).min(2)
+        typos <= (key.len() / 8).min(2)
     };
     let mut keys = keys.iter().copied();
     keys.find(|key| resembles(key) || resembles(key.trim_prefix(JAVA_PREFIX)))
