@@ -44,7 +44,7 @@ settings! {
         /// Starts the admin server, which answers operators over HTTP.
         "admin.enableServer" => is_enabled: bool = true, flag;
         /// Address on which the admin server listens. Anyone who can connect can read the server's
-        /// status and its clients' addresses.
+        /// status and metrics.
         "admin.serverAddress", "127.0.0.1";
         /// Port of the admin server. If the default port is taken, the server runs without it; if an
         /// explicitly configured port is taken, startup fails.

@@ -28,8 +28,7 @@ pub(super) fn find(config: &ServerConfig, data: &CheckedData) -> Vec<String> {
     };
     // In the image, the port is reachable by default.
     let is_opened = !address.ip().is_loopback() && !container::is_image();
-    let words = ["conf", "cons", "envi", "stat"];
-    if is_opened && !words.iter().all(|it| config.allows_word(it)) {
+    if !address.ip().is_loopback() && !config.allows_word("*") {
         notes.push(
             "other machines now need a login for the admin commands that show settings or clients: \
              let scripts send the admin token, or add conf, cons, envi or stat to \

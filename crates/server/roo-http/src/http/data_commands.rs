@@ -272,7 +272,10 @@ pub(super) async fn authorize_details(
         let login = authorization::log_in(admin, &mut principal, headers, &caller.login).await;
         login.map_err(CommandError::from_failed_login)?;
     }
-    check_details(&config, &principal).map_err(|refusal| refusal_without_word(refusal, word))
+    check_details(&config, &principal).map_err(|refusal| match word {
+        "*" => CommandError::from_refusal(refusal),
+        word => refusal_without_word(refusal, word),
+    })
 }
 
 /// The refusal of a command that everybody could use if the four-letter `word` were enabled.

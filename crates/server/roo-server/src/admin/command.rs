@@ -28,7 +28,7 @@ pub struct Command {
     /// The command's four-letter word, if its response has paths that ACLs may protect. The admin
     /// port then needs [`Right::SeeAll`], unless the operator has enabled this word.
     pub word_with_paths: Option<&'static str>,
-    /// A four-letter word that shows as much, if the response has settings or describes clients. The
+    /// A four-letter word that shows as much, or else `*`, if the response has settings or describes clients. The
     /// admin port then applies [`crate::access::check_details`], unless the operator has enabled it.
     pub word_with_details: Option<&'static str>,
     pub(super) handler: Handler,
@@ -119,7 +119,7 @@ pub const COMMANDS: &[Command] = &[
     public(&["initial_configuration", "icfg"], |admin, _| {
         json(object! { initial_configuration: admin.initial_configuration() })
     })
-    .with_details("conf"),
+    .with_details("*"),
     public(&["is_read_only", "isro"], |admin, _| {
         json(object! { read_only: admin.is_read_only() })
     })
@@ -170,7 +170,7 @@ pub const COMMANDS: &[Command] = &[
     public(&["system_properties", "sysp"], |admin, _| {
         json(admin.system_properties())
     })
-    .with_details("envi")
+    .with_details("*")
     .without_leader(),
     client_port(&["tenant_list"], Right::ChangeAll, tenants::list),
     client_port(&["undo"], Right::ChangeRoot, run_in_console).audited(),

@@ -275,4 +275,5 @@ fn other_machines_see_neither_the_settings_nor_the_clients() {
     let server = Deployment::with_defaults(&format!("{CONTAINER}\n{MONITORED}"));
     let monitor = Caller::new(&server, Identity::BehindProxy);
     assert_eq!(monitor.http("GET", "/commands/conf", "", "").status, 200);
+    assert_ne!(monitor.http("GET", "/commands/icfg", "", "").status, 200);
 }
