@@ -18,7 +18,7 @@ use roo_testkit::disk::copy_dir;
 use roo_testkit::random::Random;
 use roo_testkit::servers::{Kind, empty_dir, output_of, roo_binary};
 use roo_testkit::session::Session;
-use roo_testkit::wait::{WAIT_TIMEOUT, Wait};
+use roo_testkit::wait::Wait;
 
 use crate::network::{Network, isolate_process};
 use crate::scenario::{in_work_dir, step};

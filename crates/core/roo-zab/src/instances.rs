@@ -201,9 +201,9 @@ impl OwnClaim {
 
     #[must_use]
     pub const fn standing(&self) -> Standing {
-        match self.standing {
-            Standing::Looking if self.is_serving => Standing::Serving,
-            standing => standing,
+        match (self.standing, self.is_serving) {
+            (Standing::Looking, true) => Standing::Serving,
+            (standing, _) => standing,
         }
     }
 

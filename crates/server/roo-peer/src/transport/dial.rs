@@ -143,7 +143,8 @@ pub(crate) async fn connect_all(
     known: Option<SocketAddr>,
 ) -> Reached {
     let (mut attempts, limit) = (JoinSet::new(), shared.parameters.connect_timeout);
-    for address in addresses.iter().cloned() {
+    for address in addresses {
+        let address = address.clone();
         attempts.spawn(async move {
             let endpoint = endpoint(&address);
             let found = within(limit, &endpoint, look_up(&address))
