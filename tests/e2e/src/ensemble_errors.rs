@@ -290,13 +290,13 @@ fn other_lists(fixture: &mut Fixture) -> Result<()> {
     fixture.check_nodes(WRONG)
 }
 
-/// Servers 1 and 2 don't list server 3. It must follow without a vote until they do.
+/// Servers 1 and 2 don't list server 3. It must wait until they do.
 fn not_in_the_list(fixture: &mut Fixture) -> Result<()> {
     let shorter = fixture.list_without("server.3");
     fixture.serve_with(&shorter, &[])?;
     let list = fixture.list();
     fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_service(WRONG)?;
+    fixture.await_log(WRONG, &["this server waits, and gets no data"])?;
     fixture.await_log(
         WRONG,
         &[

@@ -189,16 +189,18 @@ fn grow_and_shrink(cluster: &mut Cluster, five: &[String]) -> Result<()> {
     for member in &mut cluster.members[3..] {
         member.launch(&[])?;
     }
-    cluster.await_ready()?;
     for list in [five, &five[..3]] {
         for at in 0..3 {
             cluster[at].stop()?;
             cluster[at].list = list.to_vec();
             cluster[at].launch(&[])?;
-            cluster.await_ready()?;
+            // New servers serve as soon as one member lists them, and removed ones stop serving.
+            for member in &mut cluster.members[..list.len()] {
+                member.server()?.await_word("srvr", "Mode: ")?;
+            }
         }
         let voters = format!(r#""voters" : {},"#, list.len());
-        for member in &mut cluster.members {
+        for member in &mut cluster.members[..list.len()] {
             member.server()?.await_word("peer", &voters)?;
         }
     }

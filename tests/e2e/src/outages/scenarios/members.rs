@@ -209,8 +209,14 @@ fn majority_lost(trial: &mut Trial) -> Result<()> {
     let before = epoch(trial)?;
     for id in lost {
         start(trial, &[*id])?;
-        check_catches_up(trial, *id)?;
-        check_serves(trial, *id, "new-")?;
+        if trial.is_ours() && !trial.scenario.settings.contains(&RECONFIG) {
+            check_log(trial, *id, &["this server waits, and gets no data"]);
+            let has_data = count_in_files(trial, *id, "new-")? > 0;
+            trial.require(!has_data, "a server that was given up gets data");
+        } else {
+            check_catches_up(trial, *id)?;
+            check_serves(trial, *id, "new-")?;
+        }
     }
     trial.require(
         epoch(trial)? == before,

@@ -347,11 +347,14 @@ fn restore_from_before_add(trial: &mut Trial, backup: Backup) -> Result<()> {
     check_members(trial, restored, &trial.cluster.ids());
     backup.take(trial, restored)?;
     for &id in &all[size.into()..] {
-        list(trial, &[id], &all)?;
-        start(trial, &[id])?;
-        let line = trial.cluster.member(id).line(Role::Participant);
         // Without a login, only the leader's host may change the members.
         let leader = trial.cluster.await_leader()?;
+        list(trial, &[id], &all)?;
+        start(trial, &[id])?;
+        if trial.scenario.settings.contains(&RECONFIG) {
+            check_serves(trial, id, "old-")?;
+        }
+        let line = trial.cluster.member(id).line(Role::Participant);
         run_roo(trial, leader, "member add", &[&line])?;
     }
     create_nodes(trial, 1, PREFIX)?;
