@@ -186,7 +186,7 @@ export default {
     '服务器 {server} 已完成同步，但还不是成员：请用 `roo member add` 或 `roo member replace` 添加，或重新运行被中断的 `roo join`',
   'not_member.joining': '服务器 {server} 正在加入，仍在接收数据',
   'not_member.unlisted': '服务器 {server} 从 Leader 获取全部数据，但不是集群成员',
-  'not_member.unlisted_why': '如果没有共享密钥或 TLS，只有在 reconfigEnabled=true 或有成员运行 Apache ZooKeeper 时才能如此',
+  'not_member.unlisted_why': '比 0.6.0 更新的 Leader 会将它断开，除非服务器使用共享密钥或 TLS、设置了 reconfigEnabled=true，或有成员运行 Apache ZooKeeper',
   'not_member.unlisted_advice': '用 `roo member add` 添加它，或将其停止',
   'not_member.removed': '服务器 {server} 已从集群中移除',
   'not_member.removed_advice': '如果它仍在运行，请将其停止，并从连接字符串中删除其地址',

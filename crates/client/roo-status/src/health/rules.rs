@@ -113,6 +113,7 @@ pub(super) const RULES: &[(Rule, Check)] = &[
     (Rule::NotServing, Check::Server(availability::not_serving)),
     (Rule::NotMember, Check::Ensemble(availability::joining)),
     (Rule::NotMember, Check::Server(availability::not_member)),
+    (Rule::NotMember, Check::Peer(availability::waiting_caller)),
     (Rule::PeerRefused, Check::Peer(availability::peer_refused)),
     (
         Rule::PeerUnreachable,

@@ -351,8 +351,8 @@ fn unlisted_learners<'a>(view: &'a View<'_>) -> impl Iterator<Item = Finding> + 
             ),
             message!(
                 "not_member.unlisted_why",
-                "without a shared secret or TLS, that only lasts while reconfigEnabled=true or a member \
-                 runs Apache ZooKeeper"
+                "a leader that is newer than 0.6.0 cuts it off, unless the servers have a shared secret or \
+                 TLS, reconfigEnabled=true, or a member that runs Apache ZooKeeper"
             ),
             message!(
                 "not_member.unlisted_advice",
@@ -405,16 +405,23 @@ pub(super) fn not_member(
     })
 }
 
-pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
-    let refusal = peer.refusal.as_ref()?;
+/// The reason of a server that gets no data, because nobody lists it.
+const UNPROVEN: &str = "Unproven";
+
+/// That is no fault of the ensemble: any stranger can cause it, and a waiting member counts as down.
+pub(super) fn waiting_caller(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
+    let refusal = peer.refusal.as_ref().filter(|it| it.reason == UNPROVEN)?;
     let (servers, error) = (servers(&[name]), &refusal.text);
-    if refusal.reason == "Unproven" {
-        return Some(warning(
-            message!("peer_refused.other", "{servers}: {error}", servers, error),
-            message!("not_member.why", "it doesn't count towards a quorum"),
-            message!("follow_steps", "follow the steps above"),
-        ));
-    }
+    Some(warning(
+        message!("peer_refused.other", "{servers}: {error}", servers, error),
+        message!("not_member.why", "it doesn't count towards a quorum"),
+        message!("follow_steps", "follow the steps above"),
+    ))
+}
+
+pub(super) fn peer_refused(Server { name, .. }: &Server<'_>, peer: &Peer) -> Option<Finding> {
+    let refusal = peer.refusal.as_ref().filter(|it| it.reason != UNPROVEN)?;
+    let (servers, error) = (servers(&[name]), &refusal.text);
     let is_about_id = matches!(&*refusal.reason, "SameId" | "IdInUse");
     let problem = match peer.id {
         // Don't claim that the peer can't connect: if two servers use its id, the real one may be

@@ -280,6 +280,7 @@ fn the_advice_without_a_leader_depends_on_the_other_servers() {
 fn a_refusal_says_itself_what_to_do() {
     for (reason, expected) in [
         ("SameId", "server 3: why"),
+        ("Unproven", "server 3: why"),
         ("WrongSecret", "server 3 can't connect to server 2: why"),
     ] {
         let mut server = leader();
