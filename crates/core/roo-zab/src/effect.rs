@@ -8,6 +8,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
+use core::net::IpAddr;
 
 use roo_proto::ensemble::{Ensemble, Member};
 use roo_proto::ids::{ServerId, Zxid};
@@ -64,14 +65,23 @@ pub struct Applicant {
     pub is_observer: bool,
     /// The peer port and the election port in its own `server.N` line, if it has one.
     pub ports: Option<(u16, Option<u16>)>,
+    /// The host in that line, if it's one IP address. A stranger's text has no place in a command.
+    pub host: Option<IpAddr>,
+    /// The client port and the secure one in that line.
+    pub client_ports: [Option<u16>; 2],
 }
 
 impl Applicant {
     pub(crate) fn new(id: ServerId, is_observer: bool, configured: Option<&Ensemble>) -> Self {
-        let address = configured.and_then(|it| it.members.get(&id)?.addresses.first());
+        let member = configured.and_then(|it| it.members.get(&id));
+        let address = member.and_then(|it| it.addresses.first());
+        let host = address.and_then(|it| it.host.parse::<IpAddr>().ok());
+        let clients = member.map(|it| [&it.client, &it.secure_client]);
         Self {
             is_observer,
             ports: address.map(|it| (it.peer_port, it.election_port)),
+            host: host.filter(|it| !it.is_unspecified()),
+            client_ports: clients.map_or_default(|all| all.map(|it| Some(it.as_ref()?.port))),
         }
     }
 }

@@ -248,9 +248,16 @@ pub(crate) fn unproven_caller_text(
     is_member: bool,
 ) -> String {
     let (peer_port, election_port) = applicant.ports.unwrap_or((2888, Some(3888)));
-    let mut line = host_and_port(&from.ip().to_canonical().to_string(), peer_port);
+    // A copy of a member has that member's line, which says nothing about where the copy runs.
+    let host = applicant.host.filter(|_| !is_member);
+    let host = host.unwrap_or_else(|| from.ip().to_canonical());
+    let mut line = host_and_port(&host.to_string(), peer_port);
     line.extend(election_port.map(|port| format!(":{port}")));
     line.extend(applicant.is_observer.then_some(":observer"));
+    let [plain, secure] = applicant
+        .client_ports
+        .map(|it| it.map_or_default(|it| it.to_string()));
+    line += format!(";{plain};{secure}").trim_end_matches(';');
     let (why, command) = match is_member {
         true => (
             "it doesn't answer at the address in that server's line. If that is a name, check what it \
