@@ -218,7 +218,8 @@ impl BackupThread {
         let old = short_cluster_id(cluster_id.id());
         cluster_id.replace_id(random());
         tracing::warn!(
-            "another copy of this server's data has continued its backup, ensemble {old} in {url}. \
+            "this server's backup, ensemble {old} in {url}, has changes that the server lacks, or \
+             another copy of its data uses it. \
              This server leaves that as it is, and saves its changes there as ensemble {}",
             short_cluster_id(cluster_id.id())
         );

@@ -187,7 +187,11 @@ impl Uploader {
             .replace_leases(watch.cluster_id, &watch.leases, new)
             .await?;
         let found = store.leases(watch.cluster_id).await?;
-        watch.foreign_since = None;
+        // Expired leases that the storage has refused to delete stay expired.
+        let is_rival = |it: &Lease| !watch.terms.contains(&it.term) && !watch.leases.contains(it);
+        if found.iter().any(is_rival) {
+            watch.foreign_since = None;
+        }
         Ok(watch.observe(found, context.now) == Holder::Own)
     }
 
