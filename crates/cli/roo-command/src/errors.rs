@@ -143,7 +143,8 @@ fn quota_message(error: &Error, path: &str) -> String {
         ),
         _ => format!(
             "permission denied: to change a quota, this session must be allowed to change \
-             /zookeeper/quota and, unless enforceQuota=true, to administer (a) {path}"
+             /zookeeper/quota and, if everybody may and enforceQuota is off, to administer (a) {path}; \
+             log in with --auth"
         ),
     }
 }

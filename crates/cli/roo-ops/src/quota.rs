@@ -190,7 +190,7 @@ async fn warn_if_not_enforced(
             false => ("on this version of the server", "upgrade the servers"),
             true if needs_setting(quota) => (
                 "from setquota or an older version",
-                "set them with `roo quota set`",
+                "set each limit of this subtree again with `roo quota set`",
             ),
             true => continue,
         };

@@ -93,7 +93,9 @@ fn intended(name: &str, value: &str, keys: &[&'static str]) -> Option<&'static s
     let name = name.trim_prefix('d');
     let resembles = |key: &str| {
         let typos = strsim::damerau_levenshtein(name, &key.to_ascii_lowercase());
-        typos <= (key.len() / 8).min(2)
+        // A short property such as `ssl.crl` resembles those of other programs.
+        let letters_per_typo = if key.contains('.') { 8 } else { 3 };
+        typos <= (key.len() / letters_per_typo).min(2)
     };
     let mut keys = keys.iter().copied();
     keys.find(|key| resembles(key) || resembles(key.trim_prefix(JAVA_PREFIX)))

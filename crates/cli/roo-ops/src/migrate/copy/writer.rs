@@ -367,10 +367,12 @@ pub(super) async fn create_chroot(source: &Client, target: &Client) -> Result<()
     let top = source.acl("/").await;
     let (acl, _) = top.map_err(|error| prefix_side("source", &node_failure(error)))?;
     tree::require_visible_acl("/", &acl)?;
-    // The chroot itself gets that ACL once its data is written, which the ACL may not allow.
+    let top = source.get("/").await;
+    let top = top.map_err(|error| prefix_side("source", &node_failure(error)))?;
+    // The chroot itself gets that ACL later, because the ACL may not allow the rest of its copy.
     let create = async |own: Acl| {
         let options = CreateOptions::new(NodeKind::Persistent, vec![own]);
-        target.create("/", b"", options).await
+        target.create("/", &top.data, options).await
     };
     let created = with_parents(target, "/", &acl, async {
         match create(Acl::new(PERM_ALL, "auth", "")).await {
@@ -379,9 +381,11 @@ pub(super) async fn create_chroot(source: &Client, target: &Client) -> Result<()
         }
     });
     let created = created.await.flatten();
-    created
-        .map(drop)
-        .map_err(|error| target_refused(&error, "/"))
+    created.map(drop).map_err(|error| {
+        let chroot = terminal::escape(target.chroot());
+        let text = format!("the target: cannot create {chroot} or one of its ancestors: {error}");
+        Failure::failed(text)
+    })
 }
 
 /// Prefixes a failure's message with the side that caused it: "source" or "target".
