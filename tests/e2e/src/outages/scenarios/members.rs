@@ -20,6 +20,9 @@ use super::operator::{
 };
 use crate::outages::trial::{MAX_PAUSE, Trial};
 
+/// What a server logs while nobody lists it.
+const WAITS: &str = "this server waits, and gets no data";
+
 /// Without `reconfigEnabled`, Apache ZooKeeper has no command for this.
 const REPLACEMENT: Scenario = Scenario {
     goals: &[PauseMs(1000), Elections(0), SurvivorsUnaffected, NoExpiry],
@@ -132,6 +135,13 @@ fn initialize_two(trial: &mut Trial) -> Result<()> {
 fn initialize_beside(trial: &mut Trial) -> Result<()> {
     write_nodes(trial)?;
     initialize_two(trial)?;
+    if trial.is_ours() {
+        // The two must not lead while the old server restarts with their lines.
+        check_log(trial, 2, &[WAITS]);
+        check_log(trial, 3, &[WAITS]);
+        stop(trial, &[1])?;
+        start(trial, &[1])?;
+    }
     ALL.iter().try_for_each(|id| check_catches_up(trial, *id))
 }
 
@@ -183,6 +193,10 @@ fn check_both_sides_alert(trial: &mut Trial) -> Result<()> {
         )?;
     }
     start(trial, &[2, 3])?;
+    for id in [2, 3] {
+        let line = trial.cluster.member(id).line(Role::Participant);
+        run_roo(trial, 1, "member add", &[&line])?;
+    }
     trial.outcome.lost_writes += NODES.saturating_sub(count_in_files(trial, 2, "new-")?);
     ALL.iter().try_for_each(|id| check_catches_up(trial, *id))
 }
@@ -210,7 +224,7 @@ fn majority_lost(trial: &mut Trial) -> Result<()> {
     for id in lost {
         start(trial, &[*id])?;
         if trial.is_ours() && !trial.scenario.settings.contains(&RECONFIG) {
-            check_log(trial, *id, &["this server waits, and gets no data"]);
+            check_log(trial, *id, &[WAITS]);
             let has_data = count_in_files(trial, *id, "new-")? > 0;
             trial.require(!has_data, "a server that was given up gets data");
         } else {
