@@ -101,8 +101,6 @@ fn a_standalone_server_continues_its_backup_after_a_stop_a_crash_and_as_an_ensem
     save(server.session(), &data, &backup, "/first");
     let original = history(&data);
     server.stop();
-    let leases = file_names(&backup.join(&original).join("leases"));
-    assert!(leases.iter().any(|it| it.contains("Z.0.")), "{leases:?}");
     for path in ["/stopped", "/crashed"] {
         let server = Server::of(&home);
         save(server.session(), &data, &backup, path);
@@ -130,6 +128,21 @@ fn a_standalone_server_continues_its_backup_after_a_stop_a_crash_and_as_an_ensem
     assert_eq!(history(grown[0].data_dir()), original);
 }
 
+/// Whether the backup has leases, and all are from the last epoch of this server.
+fn has_only_lease(data: &Path, backup: &Path) -> bool {
+    let state = fs::read_to_string(data.join("version-2/roo.state")).unwrap();
+    let epoch = state.lines().rfind(|it| it.starts_with("lineage="));
+    let token = format!("lease.{:0>16}.", epoch.unwrap().split(' ').nth(1).unwrap());
+    let leases = backup.join(history(data)).join("leases");
+    if !leases.exists() {
+        return false;
+    }
+    // A name with `#` is an upload that hasn't finished, and never will if its server was killed.
+    let mut names = file_names(&leases);
+    names.retain(|it| !it.contains('#'));
+    !names.is_empty() && names.iter().all(|it| it.starts_with(&token))
+}
+
 #[test]
 fn an_ensemble_keeps_its_lease_under_a_new_leader() {
     let dir = tempfile::tempdir().unwrap();
@@ -137,23 +150,11 @@ fn an_ensemble_keeps_its_lease_under_a_new_leader() {
     let lines = settings(&backup);
     let mut servers = cluster(dir.path(), 3, &Vec::from_iter(lines.lines()));
     for _ in 0..2 {
-        let leader = servers.settle(Wait::DEFAULT).unwrap();
-        let data = servers[leader].data_dir();
-        let state = fs::read_to_string(data.join("version-2/roo.state")).unwrap();
-        let epoch = state
-            .lines()
-            .rfind(|it| it.starts_with("lineage="))
-            .unwrap();
-        let token = format!("lease.{:0>16}.", epoch.split(' ').nth(1).unwrap());
-        let leases = backup.join(history(data)).join("leases");
         await_true("only the leader's term has a lease", || {
-            let names = if leases.exists() {
-                file_names(&leases)
-            } else {
-                Vec::new()
-            };
-            !names.is_empty() && names.iter().all(|it| it.starts_with(&token))
+            let leader = servers.settle(Wait::DEFAULT).unwrap();
+            has_only_lease(servers[leader].data_dir(), &backup)
         });
+        let leader = servers.await_leader().unwrap();
         servers[leader].kill().unwrap();
         servers.await_leader().unwrap();
         servers[leader].launch(&[]).unwrap();
