@@ -1,4 +1,4 @@
-# `docker build --tag rookeeper:0.6.0 .` compiles the program and makes an image that can replace the
+# `docker build --tag rookeeper:0.7.0 .` compiles the program and makes an image that can replace the
 # official one, Bitnami's and Confluent's. With `--build-arg VARIANT=minimal`, it contains little more
 # than the program. `cargo xtask release` has the program already, and replaces the stage `files` by a
 # directory.
@@ -49,7 +49,7 @@ ENTRYPOINT ["/usr/bin/roo"]
 FROM ${VARIANT:-full}
 LABEL org.opencontainers.image.title="RooKeeper" \
       org.opencontainers.image.description="A coordination service compatible with Apache ZooKeeper" \
-      org.opencontainers.image.version="0.6.0" \
+      org.opencontainers.image.version="0.7.0" \
       org.opencontainers.image.source="https://rookeeper.invalid/repository" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=files /root/ /

@@ -13,7 +13,7 @@
     <dependency>
       <groupId>org.rookeeper</groupId>
       <artifactId>rookeeper-testing</artifactId>
-      <version>0.6.0</version>
+      <version>0.7.0</version>
       <scope>test</scope>
     </dependency>
     <dependency>

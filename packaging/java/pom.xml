@@ -3,7 +3,7 @@
 
   <groupId>org.rookeeper</groupId>
   <artifactId>rookeeper-testing</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
 
   <name>RooKeeper for tests</name>
   <description>Starts ZooKeeper-compatible servers for JUnit tests, and injects faults.</description>
