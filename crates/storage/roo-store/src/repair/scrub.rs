@@ -15,7 +15,7 @@
 mod uncached_disk;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use roo_proto::ids::Zxid;
@@ -91,6 +91,28 @@ pub struct Findings {
     pub skipped: Vec<StoreError>,
 }
 
+impl Findings {
+    /// Fails if nothing is damaged, but a file that isn't `old` can't be read.
+    fn classify(
+        errors: Vec<(PathBuf, StoreError)>,
+        old: &BTreeSet<PathBuf>,
+    ) -> Result<Self, StoreError> {
+        let (mut findings, mut failure) = (Self::default(), None);
+        for (path, error) in errors {
+            match error {
+                error if error.is_damage() => findings.damage.push(error),
+                error if error.is_missing() => {}
+                error if old.contains(&path) => findings.skipped.push(error),
+                error => failure = failure.or(Some(error)),
+            }
+        }
+        match failure {
+            Some(error) if findings.damage.is_empty() => Err(error),
+            _ => Ok(findings),
+        }
+    }
+}
+
 /// Reads the newest logs and snapshots and some `old` ones, and advances `old` for the next pass.
 ///
 /// # Errors
@@ -103,54 +125,101 @@ pub fn check(
     read_snapshot: &ReadSnapshot<'_>,
 ) -> Result<Findings, StoreError> {
     let disk = disk.as_ref();
-    let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
-    snapshots.retain(|file| !file.temporary);
-    let mut logs = list_logs(disk, &dir.logs)?;
-    logs.retain(|log| log.zxid <= baseline.last);
-    let is_complete = |file: &&SnapshotFile| matches!(looks_complete(disk, file), Ok(true));
-    let oldest_needed = snapshots.iter().filter(is_complete).nth(MIN_RETAINED - 1);
-    let oldest_needed = oldest_needed.map(|file| file.zxid);
-    let first_needed = logs.partition_point(|log| Some(log.zxid) <= oldest_needed);
-    let (old_logs, logs) = logs.split_at(first_needed.saturating_sub(1));
-    let needed = snapshots.partition_point(|file| Some(file.zxid) >= oldest_needed);
-    let (snapshots, old_snapshots) = snapshots.split_at(needed);
-    let names = old_logs.iter().map(|it| (it.zxid, it.path.clone()));
-    let names = names.chain(old_snapshots.iter().map(|it| (it.zxid, it.path.clone())));
-    let chosen = BTreeSet::from_iter(old.select(names.collect()));
-
-    let (mut findings, mut failure) = (Findings::default(), None);
-    let mut record = |path: &Path, result: Result<(), StoreError>| match result {
-        Err(error) if error.is_damage() => findings.damage.push(error),
-        Err(error) if error.is_missing() => {}
-        Err(error) if chosen.contains(path) => findings.skipped.push(error),
-        result => failure = failure.take().or(result.err()),
-    };
-    let mut unfinished = Vec::new();
-    let old_snapshots = old_snapshots.iter().filter(|it| chosen.contains(&it.path));
-    for file in snapshots.iter().chain(old_snapshots) {
-        let read = read_snapshot(disk, file);
-        let is_unverified = baseline.unverified_snapshots.contains(&file.path);
-        if read.is_err() && is_unverified && ends_early(disk, file) {
-            unfinished.push(&file.path);
-        } else {
-            record(&file.path, read);
-        }
-    }
-    let mut runs = Vec::new();
-    let old_logs = old_logs.iter().filter(|it| chosen.contains(&it.path));
-    for log in old_logs.chain(logs) {
-        record(&log.path, read_log(disk, log, baseline, &mut runs));
-    }
+    let files = Selection::new(disk, dir, baseline, old)?;
+    let Contents {
+        errors,
+        unfinished,
+        runs,
+    } = Contents::read(disk, &files, baseline, read_snapshot);
+    let mut findings = Findings::classify(errors, &files.old)?;
     // Only look for gaps if no file is damaged: a repair writes a new snapshot, which covers them
     // too.
     if findings.damage.is_empty() {
-        failure.map_or(Ok(()), Err)?;
         let mut snapshots = list_snapshots(disk, &dir.snapshots)?.into_iter();
-        let newest = snapshots.find(|it| !it.temporary && !unfinished.contains(&&it.path));
+        let newest = snapshots.find(|it| !it.temporary && !unfinished.contains(&it.path));
         let chain = check_chain(dir, baseline, newest.as_ref(), &runs);
         findings.damage.extend(chain.err());
     }
     Ok(findings)
+}
+
+/// The files that a pass reads.
+struct Selection {
+    /// Newest first.
+    snapshots: Vec<SnapshotFile>,
+    /// Oldest first.
+    logs: Vec<LogFile>,
+    /// Those of them that no restart needs.
+    old: BTreeSet<PathBuf>,
+}
+
+impl Selection {
+    fn new(
+        disk: &dyn Disk,
+        dir: &DataDir,
+        baseline: &Baseline,
+        old: &mut OldFiles,
+    ) -> Result<Self, StoreError> {
+        let mut snapshots = list_snapshots(disk, &dir.snapshots)?;
+        snapshots.retain(|file| !file.temporary);
+        let mut logs = list_logs(disk, &dir.logs)?;
+        logs.retain(|log| log.zxid <= baseline.last);
+
+        let is_complete = |file: &&SnapshotFile| matches!(looks_complete(disk, file), Ok(true));
+        let oldest_needed = snapshots.iter().filter(is_complete).nth(MIN_RETAINED - 1);
+        let oldest_needed = oldest_needed.map(|file| file.zxid);
+        let first_needed = logs.partition_point(|log| Some(log.zxid) <= oldest_needed);
+        let needed_logs = logs.split_off(first_needed.saturating_sub(1));
+        let needed = snapshots.partition_point(|file| Some(file.zxid) >= oldest_needed);
+        let (mut old_snapshots, mut old_logs) = (snapshots.split_off(needed), logs);
+
+        let names = old_logs.iter().map(|it| (it.zxid, it.path.clone()));
+        let names = names.chain(old_snapshots.iter().map(|it| (it.zxid, it.path.clone())));
+        let old = BTreeSet::from_iter(old.select(names.collect()));
+        old_snapshots.retain(|it| old.contains(&it.path));
+        old_logs.retain(|it| old.contains(&it.path));
+        Ok(Self {
+            snapshots: [snapshots, old_snapshots].concat(),
+            logs: [old_logs, needed_logs].concat(),
+            old,
+        })
+    }
+}
+
+/// What reading the selected files has shown.
+#[derive(Default)]
+struct Contents {
+    errors: Vec<(PathBuf, StoreError)>,
+    /// The snapshots that Apache's server has left unfinished, which isn't damage.
+    unfinished: Vec<PathBuf>,
+    runs: Vec<Run>,
+}
+
+impl Contents {
+    fn read(
+        disk: &dyn Disk,
+        files: &Selection,
+        baseline: &Baseline,
+        read_snapshot: &ReadSnapshot<'_>,
+    ) -> Self {
+        let mut contents = Self::default();
+        for file in &files.snapshots {
+            let Err(error) = read_snapshot(disk, file) else {
+                continue;
+            };
+            if baseline.unverified_snapshots.contains(&file.path) && ends_early(disk, file) {
+                contents.unfinished.push(file.path.clone());
+            } else {
+                contents.errors.push((file.path.clone(), error));
+            }
+        }
+        for log in &files.logs {
+            if let Err(error) = read_log(disk, log, baseline, &mut contents.runs) {
+                contents.errors.push((log.path.clone(), error));
+            }
+        }
+        contents
+    }
 }
 
 /// Consecutive records of one epoch in one log.
