@@ -44,11 +44,11 @@ pub(crate) struct Undoer {
     history: History,
     /// `roo undo` asks twice, for a preview and to confirm it. The second read continues the first one.
     /// The lock also keeps two subtrees from being in memory at once.
-    last_read: Mutex<Option<(Read, Instant)>>,
+    last_read: Mutex<Option<(DeletedSubtree, Instant)>>,
 }
 
 /// The nodes of a deletion that have been read so far.
-struct Read {
+struct DeletedSubtree {
     reader: DeletionReader,
     nodes: BTreeMap<String, Entry>,
     bytes: usize,
@@ -108,7 +108,7 @@ impl Undoer {
             let state = self.shared.state.read();
             (state.last_zxid(), state.rules.clone())
         };
-        let Read {
+        let DeletedSubtree {
             reader,
             nodes,
             bytes,
@@ -138,7 +138,7 @@ impl Undoer {
     }
 
     /// Rebuilds the subtree as it was before `deletion`, if there is room for it.
-    fn begin(&self, root: &str, deletion: Deletion) -> Result<Read, UndoError> {
+    fn begin(&self, root: &str, deletion: Deletion) -> Result<DeletedSubtree, UndoError> {
         let (tree_bytes, left_bytes) = {
             let tree = &self.shared.state.read().tree;
             let left = tree.find(root).map_or(0, |node| tree.cost_below(node));
@@ -157,7 +157,7 @@ impl Undoer {
         }
         // The size of the deleted data is only known once it has been read.
         let history = self.history.clone().with_max_scope_bytes(free_bytes);
-        Ok(Read {
+        Ok(DeletedSubtree {
             reader: DeletionReader::open(&history, root, deletion)?,
             nodes: BTreeMap::new(),
             bytes: 0,

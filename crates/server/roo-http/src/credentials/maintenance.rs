@@ -1,6 +1,8 @@
 //! Keeps the registry's nodes complete and small: writes what only this host knows, such as after a restore,
 //! records when certificates are used, and deletes the records of expired ones.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 
 use roo_client::Client;
@@ -69,7 +71,7 @@ impl<'a> Maintenance<'a> {
             is_leader: matches!(shared.ensemble.role.lock().0, Role::Leading { .. }),
         };
         if self.reviewed != Some(review) {
-            self.review(gateway, review).await?;
+            self.review(gateway, review.is_leader).await?;
             self.reviewed = Some(review);
         }
         self.record_uses(gateway).await
@@ -91,35 +93,17 @@ impl<'a> Maintenance<'a> {
     }
 
     /// Writes the certificates that the tree lacks and, on the leader, deletes what is no longer needed.
-    async fn review(&self, gateway: &Gateway, review: Review) -> Result<(), ChangeError> {
-        let (shared, trust, now) = (self.shared, self.trust, self.shared.clock.wall().0);
-        let refused = |error: std::io::Error| ChangeError::Refused(error.to_string());
-        let stored = Nodes::read(&shared.state.read().tree, CLIENTS);
-        let (stored, registry) = (stored.into_clients(), trust.registry());
-        let mut all = trust.issued.read().map_err(refused)?;
-        let valid = registry.clients.iter().filter(|(_, it)| !it.is_revoked);
-        let inherited: Clients = valid.map(|(id, it)| (id.clone(), it.clone())).collect();
-        all.extend(inherited.clone());
-        all.extend(stored.clone());
-        let obsolete = registry.obsolete(&all, now);
-        let is_missing = |id: &String| !stored.contains_key(id) && !obsolete.contains(id);
-        let missing = all.iter().filter(|(id, _)| is_missing(id));
-        let mut writes =
-            Vec::from_iter(missing.map(|(id, it)| Write::Create(client_path(id), it.to_json())));
-        trust.forget_before(horizon(&all, now));
-        if review.is_leader {
-            let expired = obsolete.iter().filter(|id| stored.contains_key(*id));
-            writes.extend(expired.map(|id| Write::Delete(client_path(id))));
-            let state = shared.state.read();
-            let old = OLD_NODES.iter().filter(|it| state.tree.find(it).is_some());
-            writes.extend(old.map(|it| Write::Delete((*it).into())));
+    async fn review(&self, gateway: &Gateway, is_leader: bool) -> Result<(), ChangeError> {
+        let (trust, now) = (self.trust, self.shared.clock.wall().0);
+        let refused = |error: io::Error| ChangeError::Refused(error.to_string());
+        let certificates = Certificates::read(self.shared, trust, now).map_err(refused)?;
+        trust.forget_before(horizon(&certificates.all, now));
+        let mut writes = Vec::from_iter(certificates.missing());
+        if is_leader {
+            writes.extend(certificates.expired());
+            writes.extend(self.old_nodes());
         }
-        let revocations = Nodes::read(&shared.state.read().tree, REGISTRY);
-        let has_expired = review.is_leader
-            && revocations.entries.len()
-                > Nodes::of(&Registry::clone(&trust.registry()).shared())
-                    .entries
-                    .len();
+        let has_expired = is_leader && self.has_expired_revocations();
         if has_expired || !writes.is_empty() {
             let client = nodes::connect(self.shared, gateway).await?;
             nodes::write_all(&client, &writes).await?;
@@ -127,12 +111,21 @@ impl<'a> Maintenance<'a> {
                 self.delete_expired_revocations(&client).await?;
             }
         }
-        // Version 0.5.0 stored the valid certificates in the registry's file.
-        if !inherited.is_empty() {
-            trust.issued.append(&inherited).map_err(refused)?;
-            trust.update(|it| it.clients.retain(|_, client| client.is_revoked));
-        }
-        trust.issued.forget(&obsolete).map_err(refused)
+        certificates.update_files(trust).map_err(refused)
+    }
+
+    /// Deletes the nodes of the registry's first format.
+    fn old_nodes(&self) -> Vec<Write> {
+        let state = self.shared.state.read();
+        let old = OLD_NODES.iter().filter(|it| state.tree.find(it).is_some());
+        old.map(|it| Write::Delete((*it).into())).collect()
+    }
+
+    /// Whether the tree has revocations that this server has forgotten.
+    fn has_expired_revocations(&self) -> bool {
+        let stored = Nodes::read(&self.shared.state.read().tree, REGISTRY);
+        let own = Nodes::of(&Registry::clone(&self.trust.registry()).shared());
+        stored.entries.len() > own.entries.len()
     }
 
     async fn delete_expired_revocations(&self, client: &Client) -> roo_client::Result<()> {
@@ -166,5 +159,57 @@ impl<'a> Maintenance<'a> {
         }
         self.trust.mark_saved(&uses);
         Ok(())
+    }
+}
+
+/// The records of the clients' certificates, from the tree and from this host's files.
+struct Certificates {
+    all: Clients,
+    /// Those in the tree.
+    stored: Clients,
+    /// The valid ones in the registry's file, where version 0.5.0 stored them.
+    inherited: Clients,
+    /// The ids of those that are no longer needed.
+    obsolete: BTreeSet<String>,
+}
+
+impl Certificates {
+    fn read(shared: &Shared, trust: &TrustStore, now: i64) -> io::Result<Self> {
+        let stored = Nodes::read(&shared.state.read().tree, CLIENTS);
+        let (stored, registry) = (stored.into_clients(), trust.registry());
+        let valid = registry.clients.iter().filter(|(_, it)| !it.is_revoked);
+        let inherited: Clients = valid.map(|(id, it)| (id.clone(), it.clone())).collect();
+        let mut all = trust.issued.read()?;
+        all.extend(inherited.clone());
+        all.extend(stored.clone());
+        Ok(Self {
+            obsolete: registry.obsolete(&all, now),
+            all,
+            stored,
+            inherited,
+        })
+    }
+
+    /// Creates the nodes that the tree lacks.
+    fn missing(&self) -> impl Iterator<Item = Write> {
+        let is_missing = |id| !self.stored.contains_key(id) && !self.obsolete.contains(id);
+        let missing = self.all.iter().filter(move |(id, _)| is_missing(*id));
+        missing.map(|(id, it)| Write::Create(client_path(id), it.to_json()))
+    }
+
+    /// Deletes the nodes of the obsolete ones.
+    fn expired(&self) -> impl Iterator<Item = Write> {
+        let expired = self.obsolete.iter();
+        let expired = expired.filter(|id| self.stored.contains_key(*id));
+        expired.map(|id| Write::Delete(client_path(id)))
+    }
+
+    /// Moves the inherited ones to the file of issued certificates, and removes the obsolete ones from it.
+    fn update_files(&self, trust: &TrustStore) -> io::Result<()> {
+        if !self.inherited.is_empty() {
+            trust.issued.append(&self.inherited)?;
+            trust.update(|it| it.clients.retain(|_, client| client.is_revoked));
+        }
+        trust.issued.forget(&self.obsolete)
     }
 }
