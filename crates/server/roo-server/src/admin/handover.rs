@@ -20,8 +20,11 @@ use crate::admin::Admin;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 
-/// How long a stopping leader tries to hand over leadership.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping leader waits for one follower to take over.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long it tries in all: enough for a second follower if the first one is frozen.
+const HANDOVER_TIMEOUT: Duration = SUCCESSOR_TIMEOUT.saturating_mul(2);
 
 /// Time between two checks of a transfer in progress.
 const INTERVAL: Duration = Duration::from_millis(2);
@@ -97,10 +100,11 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
     const NO_RESPONSE: &str = "no follower has taken over in time";
     let shared = &admin.shared;
     let mut tried = BTreeSet::new();
-    loop {
+    let deadline = loop {
+        let deadline = deadline.min(Instant::now() + SUCCESSOR_TIMEOUT);
         let zab = query(admin, deadline, Zab::status).ok_or(NO_RESPONSE)?;
         if zab.phase != Phase::Broadcasting {
-            break;
+            break deadline;
         }
         let candidates = candidates(shared, &zab);
         if !is_quorum(shared, candidates.iter().copied()) {
@@ -125,9 +129,9 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
             &message!("handover_cause.stopping", "this server is stopping"),
         ) == Leadership::Released
         {
-            break;
+            break deadline;
         }
-    }
+    };
     // A successor that loses its quorum steps down, so it needs this server until enough of the
     // others have caught up. They never will if they are stopping, too.
     let mut is_dispensable = false;

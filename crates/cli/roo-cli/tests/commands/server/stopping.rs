@@ -136,8 +136,8 @@ fn a_second_signal_stops_a_server_whose_disk_hangs() {
 #[test]
 fn a_leader_that_stops_skips_a_frozen_follower() {
     let dir = tempfile::tempdir().unwrap();
-    // A stopping leader has 3 s to hand over, and waits a heartbeat timeout for the frozen follower.
-    let (mut ensemble, leader) = start(dir.path(), 5, &["peer.heartbeatTimeoutMs=500"]);
+    // The leader must not wait for the heartbeat timeout of 5 s, or too little time is left.
+    let (mut ensemble, leader) = start(dir.path(), 5, &[]);
     // Of followers that are equally up to date, the one with the highest id comes first.
     let first = if leader == 4 { 3 } else { 4 };
     ensemble[first].server().unwrap().freeze().unwrap();
