@@ -179,7 +179,14 @@ fn generate() -> Result<()> {
 /// Updates the lists in `crates/cli/roo-cli/interface`, and then the record of a release's promises.
 fn generate_interface() -> Result<()> {
     let update = [("UPDATE_EXPECT", "1")];
-    let tests = ["conventions::", "up_to_date"];
+    let tests = [
+        "conventions::",
+        "up_to_date",
+        "a_data_directory_gives_the_writes",
+        "a_feed_continues_on_other_servers",
+        "an_operator_limits_an_application",
+        "a_waiting_server_is_shown",
+    ];
     let call = ["test", "--quiet", "--test=commands", "--"];
     run("cargo", &[&call[..], &tests].concat(), &update)?;
     run("node", &["tests/e2e/console/translations.js"], &update)?;

@@ -115,14 +115,17 @@ fn has_name(entry: &str, name: &str) -> bool {
 /// What the generated lists contain. Other tests keep them up to date.
 fn current() -> Result<Promises> {
     let mut all = Promises::new();
-    for (kind, file) in [
-        ("command", "commands.txt"),
-        ("command", "json-standalone.txt"),
-        ("command", "json-ensemble.txt"),
-        ("command", "json-host.txt"),
-        ("id", "ids.txt"),
-    ] {
-        let list = read(&format!("{INTERFACE}/{file}"))?;
+    for entry in fs::read_dir(root().join(INTERFACE))? {
+        let file = entry?.path();
+        if file.extension().is_none_or(|it| it != "txt") {
+            continue;
+        }
+        let kind = if file.ends_with("ids.txt") {
+            "id"
+        } else {
+            "command"
+        };
+        let list = fs::read_to_string(file)?;
         for (owner, words) in list.lines().filter_map(|it| it.split_once(':')) {
             all.insert(format!("{kind} > {owner}"));
             let paths = words

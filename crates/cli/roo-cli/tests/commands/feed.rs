@@ -7,6 +7,7 @@ use roo_testkit::wire::{Encoder, op};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::interface::assert_fields;
 use crate::support::ensemble::Ensemble;
 use crate::support::process::{Server, standalone};
 use crate::support::{Background, Fixture, Output, args, command};
@@ -41,7 +42,9 @@ fn a_feed_continues_on_other_servers_after_the_leader_is_killed() {
     ensemble.await_status(|it| it.out.contains("2 of 3 voters are in sync"));
     run(all, &["set", "/a", "2"]);
     assert_eq!(field(&live.ended().out, "text"), ["2"]);
-    assert_eq!(field(&run(all, &watch), "text"), ["1", "2"]);
+    let replayed = run(all, &watch);
+    assert_eq!(field(&replayed, "text"), ["1", "2"]);
+    assert_fields("watch", &(listing + &replayed));
 }
 
 #[test]

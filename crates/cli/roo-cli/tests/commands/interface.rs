@@ -12,8 +12,17 @@ use serde_json::Value;
 use crate::support::process::{Server, configured, server_command};
 
 /// How the lines end whose fields' contents aren't listed. `ids.txt` has those of `fields`, and
-/// `roo status` those of `status`. The others depend on the moment.
-const NOT_ENTERED: &[&str] = &[".fields", ": status", ".vote", ".waiting"];
+/// `roo status` those of `status`. The others depend on the moment or on the input.
+const NOT_ENTERED: &[&str] = &[
+    ".fields",
+    ": status",
+    ".vote",
+    ".waiting",
+    "trial: settings",
+    "coverage.identities",
+    "coverage.node_kinds",
+    "coverage.operations",
+];
 
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -81,6 +90,15 @@ impl JsonFields {
             assert_listed(name, &String::from_iter(self.0));
         }
     }
+}
+
+/// Like [`JsonFields::assert_printed`], for a command that needs a test of its own to print anything.
+/// `cargo xtask gen interface` must name that test.
+pub(crate) fn assert_fields(command: &str, output: &str) {
+    let values = serde_json::Deserializer::from_str(output).into_iter();
+    let mut fields = JsonFields::default();
+    fields.add(command, &Vec::from_iter(values.map(Result::unwrap)));
+    fields.assert_printed(&format!("json-{}.txt", command.replace(' ', "-")));
 }
 
 #[test]

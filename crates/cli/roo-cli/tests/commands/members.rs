@@ -11,6 +11,7 @@ use roo_testkit::session::{Change, Session};
 use roo_testkit::text::assert_contains;
 use roo_testkit::wait::{Wait, await_true, await_value};
 
+use crate::interface::assert_fields;
 use crate::support::process::{cluster_builder, roo};
 use crate::support::{Output, args};
 
@@ -134,11 +135,8 @@ fn a_waiting_server_is_shown_and_the_leader_can_be_removed() {
         |it| it.out.contains("server 3 at 127.0.0.1 waits"),
     );
     assert_eq!(cluster[2].mode(), None);
-    run(
-        &cluster[0],
-        &format!("--json member add {}", line(&cluster[2])),
-    )
-    .assert_all(0, &["{\"servers\":["]);
+    let add = format!("--json member add {}", line(&cluster[2]));
+    assert_fields("member add", &run(&cluster[0], &add).assert_code(0).out);
     await_value(
         "the event",
         || run(&cluster[0], "events"),

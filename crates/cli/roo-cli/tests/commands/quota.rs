@@ -3,6 +3,7 @@
 use roo_testkit::text::assert_contains;
 use serde_json::{Value, json};
 
+use crate::interface::assert_fields;
 use crate::support::{Fixture, args};
 
 const LINES: &str = "clientLimit.local=requestsPerSecond=1000000 for ip:127.0.0.0/8";
@@ -41,6 +42,7 @@ fn an_operator_limits_an_application_and_sees_what_it_uses() {
     assert_contains(&list, "5 of 1024");
 
     let tenants = json(&fixture, &["client", "limits", "--json"]);
+    assert_fields("client limits", &tenants.to_string());
     let found = |name: &str| {
         let mut tenants = tenants.as_array().unwrap().iter();
         let found = tenants.find(|tenant| tenant["name"] == name);

@@ -12,6 +12,7 @@ use roo_testkit::wait::{await_some, await_true};
 use roo_testkit::wire::{self, EPHEMERAL, Encoder, code, op};
 use serde_json::{Value, json};
 
+use crate::interface::assert_fields;
 use crate::support::process::{Server, cluster, roo, signal};
 use crate::support::{Background, Fixture, Output, contents, file_names};
 
@@ -224,6 +225,7 @@ fn a_data_directory_gives_the_writes_and_stays_as_it_is() {
         report["summary"].as_str().unwrap(),
         "Go for writes: RooKeeper answered 45 requests",
     );
+    assert_fields("migrate trial", &report.to_string());
     assert_eq!(report["comparison"]["errors"], json!({}));
     assert_eq!(report["settings"], json!({ "snapCount": "777" }));
     assert!(contents(server.path()) == before && !backup.exists());

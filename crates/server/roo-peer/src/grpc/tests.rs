@@ -8,13 +8,14 @@ use prost::Message as _;
 use roo_proto::ensemble::{ClientAddress, Ensemble, Member, MemberRole, PeerAddress, Voting};
 use roo_proto::ids::{ServerId, SessionId, Time, Zxid};
 use roo_replica::peer_message::{ForwardedRequest, PeerMessage, ToLeader, ToLearner};
+use roo_zab::instances::Standing;
 use roo_zab::message::{PeerState, Report, Suspicion, Vote};
 use roo_zab::{Notification, Proposal};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::generated::frame::Kind;
-use super::handshake::{Hello, MAJOR};
+use super::handshake::{Hello, MAJOR, Presence, UNPROVEN};
 use super::read_limit::ReadLimit;
 use super::{decode, dial, encode, generated};
 use crate::events::RefusalReason;
@@ -339,6 +340,40 @@ fn recorded_frames(file: &str) -> (Vec<generated::Frame>, Vec<PeerMessage>) {
         }
     }
     (frames, messages)
+}
+
+#[test]
+fn frames_of_version_0_7_0_keep_their_meaning() {
+    let Some(Kind::Hello(first)) = control_frames(ensemble(&[(1, 1), (2, 2)])).remove(0).kind
+    else {
+        panic!("the first frame is a Hello");
+    };
+    let old = decode::hello(&first).unwrap();
+    let caller = Hello {
+        key: Some([8; 32]),
+        is_probe: true,
+        ..old.clone()
+    };
+    let acceptor = |standing| Hello {
+        presence: Some(Presence {
+            key_hash: 9,
+            standing,
+            is_intact: standing == Standing::Starting,
+            knows_other: standing == Standing::Looking,
+            is_twin: standing == Standing::Serving,
+        }),
+        ..old.clone()
+    };
+    let expected = [
+        encode::hello(&caller),
+        encode::refusal(RefusalReason::IdInUse, &acceptor(Standing::Waiting)),
+        encode::hello(&acceptor(Standing::Starting)),
+        encode::hello(&acceptor(Standing::Looking)),
+        encode::hello(&acceptor(Standing::Serving)),
+        encode::close(UNPROVEN.into()),
+    ];
+    let (frames, _) = recorded_frames(include_str!("../../testdata/frames-0.7.0.txt"));
+    assert_eq!(frames, expected);
 }
 
 #[test]
