@@ -20,11 +20,12 @@ use crate::admin::Admin;
 use crate::shared::Shared;
 use crate::shared::inbox::Input;
 
-/// How long a stopping leader waits for one follower to take over.
-const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping leader tries to hand over leadership.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it tries in all: enough for a second follower if the first one is frozen.
-const HANDOVER_TIMEOUT: Duration = SUCCESSOR_TIMEOUT.saturating_mul(2);
+/// The part of that for its first choice. If that follower is frozen, Zab only gives up after the
+/// heartbeat timeout, which may be longer.
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time between two checks of a transfer in progress.
 const INTERVAL: Duration = Duration::from_millis(2);
@@ -100,11 +101,10 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
     const NO_RESPONSE: &str = "no follower has taken over in time";
     let shared = &admin.shared;
     let mut tried = BTreeSet::new();
-    let deadline = loop {
-        let deadline = deadline.min(Instant::now() + SUCCESSOR_TIMEOUT);
+    loop {
         let zab = query(admin, deadline, Zab::status).ok_or(NO_RESPONSE)?;
         if zab.phase != Phase::Broadcasting {
-            break deadline;
+            break;
         }
         let candidates = candidates(shared, &zab);
         if !is_quorum(shared, candidates.iter().copied()) {
@@ -119,19 +119,24 @@ fn hand_over(admin: &Admin, deadline: Instant) -> Result<(), &'static str> {
         if !links.all(is_rookeeper) {
             return Err("some voters run Apache ZooKeeper, or this server can't connect to them");
         }
+        let attempt_deadline = if tried.is_empty() && candidates.len() > 1 {
+            Instant::now() + FIRST_ATTEMPT_TIMEOUT
+        } else {
+            deadline
+        };
         let next = candidates.into_iter().find(|peer| tried.insert(*peer));
         if transfer(
             admin,
             next.ok_or(NO_RESPONSE)?,
             zab.epoch,
-            deadline,
+            attempt_deadline,
             TransferReason::Shutdown,
             &message!("handover_cause.stopping", "this server is stopping"),
         ) == Leadership::Released
         {
-            break deadline;
+            break;
         }
-    };
+    }
     // A successor that loses its quorum steps down, so it needs this server until enough of the
     // others have caught up. They never will if they are stopping, too.
     let mut is_dispensable = false;
