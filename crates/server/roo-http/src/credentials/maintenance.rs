@@ -114,7 +114,7 @@ impl<'a> Maintenance<'a> {
         certificates.update_files(trust).map_err(refused)
     }
 
-    /// Deletes the nodes of the registry's first format.
+    /// The writes that delete the nodes of the registry's first format.
     fn old_nodes(&self) -> Vec<Write> {
         let state = self.shared.state.read();
         let old = OLD_NODES.iter().filter(|it| state.tree.find(it).is_some());
@@ -190,14 +190,14 @@ impl Certificates {
         })
     }
 
-    /// Creates the nodes that the tree lacks.
+    /// The writes that create the nodes that the tree lacks.
     fn missing(&self) -> impl Iterator<Item = Write> {
         let is_missing = |id| !self.stored.contains_key(id) && !self.obsolete.contains(id);
         let missing = self.all.iter().filter(move |(id, _)| is_missing(*id));
         missing.map(|(id, it)| Write::Create(client_path(id), it.to_json()))
     }
 
-    /// Deletes the nodes of the obsolete ones.
+    /// The writes that delete the nodes of the obsolete ones.
     fn expired(&self) -> impl Iterator<Item = Write> {
         let expired = self.obsolete.iter();
         let expired = expired.filter(|id| self.stored.contains_key(*id));
