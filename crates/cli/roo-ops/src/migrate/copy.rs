@@ -41,7 +41,7 @@ pub(super) struct CopyArguments {
     /// The servers to copy from, as HOST:PORT,HOST:PORT/CHROOT
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// The servers to copy to; without a chroot, all nodes keep their paths
+    /// The servers to copy to; to keep the paths, add the same CHROOT
     #[arg(value_name = "TARGET")]
     target: String,
     /// Stop as soon as everything is equal, instead of following changes

@@ -149,7 +149,7 @@ impl Copier {
                 None => {
                     return Err(Failure::failed(format!(
                         "another client has created {} in the target; stop all that write there, \
-                         and run this command again",
+                         and run this command again with --delete",
                         terminal::escape(&path)
                     )));
                 }
