@@ -2,19 +2,16 @@
 //! replies are recorded; they're checked during the run and again at the end.
 //!
 //! Reading order: `workers` (the load), `ledger` (the checks), `recipes` (load through the real
-//! client), `nemesis` (the faults), `roles` (which server leads), `final_checks`. `holders` tests
+//! client). The faults are those of [`crate::scenario::faults`]. `holders` tests
 //! `roo lock` and its relatives instead, `verdicts` what the servers say about their health, and
 //! `recovery` is a measurement.
 
 mod ephemerals;
-mod final_checks;
 mod holders;
 mod ledger;
-mod nemesis;
 mod production;
 mod recipes;
 mod recovery;
-mod roles;
 mod soak;
 mod verdicts;
 mod watchers;
@@ -28,23 +25,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use roo_client::Options;
-use roo_testkit::cluster::{Cluster, Member, Role};
-use roo_testkit::random::{Random, fresh_seed};
+use roo_testkit::cluster::{Member, Role};
+use roo_testkit::random::fresh_seed;
 use roo_testkit::servers::hosts;
 use roo_testkit::servers::{Kind, pause};
 use roo_testkit::wire;
 use roo_testkit::wire::op;
 
-use crate::mixed::{Kinds, logs};
-use crate::network::Network;
-use crate::network::delay::Delay;
+use crate::mixed::Kinds;
 use crate::network::profile::Profile;
-use crate::scenario::in_work_dir_or_keep;
+use crate::scenario::faults::{self, FAULTS, STALL_DISK};
+use crate::scenario::roles::RECOVERY_WAIT;
+use crate::scenario::{Ensemble, Links, Scenario, digests, in_work_dir_or_keep};
 use crate::spec::trace;
 use ledger::Ledger;
-use nemesis::{FAULTS, Nemesis, STALL_DISK};
 use recipes::RecipeLedger;
-use roles::RECOVERY_WAIT;
 use soak::{Access, Soak};
 use workers::Context;
 
@@ -150,13 +145,6 @@ const LONG_PAUSE_MS: u64 = 120;
 /// The last node that's created before a backup is compared.
 const LAST: &str = "/chaos/last";
 
-/// How an Apache server complains about gRPC. Our servers try it if something else accepts connections
-/// for a server that isn't running, as the proxies of this test do.
-const GRPC_REFUSED: &str = "Unreasonable length = 774901002";
-
-/// What a server repeats at every start after several disk faults.
-const FAILING_DISK: &str = "the disk is failing";
-
 /// Runs the test.
 pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     if args.network && args.kinds.is_some() {
@@ -177,11 +165,10 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
 }
 
 struct Campaign {
-    nemesis: Nemesis,
+    ensemble: Ensemble,
     soak: Option<Soak>,
     context: Arc<Context>,
     began: Instant,
-    _delay: Option<Delay>,
 }
 
 impl Campaign {
@@ -189,26 +176,20 @@ impl Campaign {
     fn configure(
         args: &ChaosArgs,
         dir: &Path,
-        random: Random,
-    ) -> Result<(Nemesis, Access, Option<Soak>)> {
-        let servers = args.servers()?;
+        seed: u64,
+    ) -> Result<(Ensemble, Access, Option<Soak>)> {
         // On a slow network, a server needs several round trips within `syncLimit`.
-        let sync_limit = if args.network {
-            "syncLimit=20"
+        let (links, sync_limit) = if args.network {
+            (Links::Hosts(None), "syncLimit=20")
         } else {
-            "syncLimit=4"
+            (Links::Proxies, "syncLimit=4")
         };
-        let lines = [LINES, &[sync_limit]].concat();
-        let builder = |dir: &Path| Cluster::builder(dir).members(&servers).settings(&lines);
-        let (mut cluster, network) = if args.network {
-            let network = Network::create(servers.len().try_into()?, dir)?;
-            let builder = builder(&dir.join("hosts"));
-            (network.prepare(builder)?, Some(network))
-        } else {
-            (builder(dir).proxies().prepare()?, None)
-        };
+        let scenario = Scenario::new().roles(&args.servers()?).links(links);
+        let scenario = scenario.settings(LINES).settings(&[sync_limit]);
+        let mut ensemble = scenario.seed(seed).stopped().prepare(dir)?;
+        let cluster = &mut ensemble.cluster;
         let (soak, access) = if args.soak {
-            let (soak, access) = Soak::prepare(dir, &mut cluster)?;
+            let (soak, access) = Soak::prepare(dir, cluster)?;
             (Some(soak), access)
         } else {
             let (hosts, options) = (hosts(&cluster.addresses()), Options::default());
@@ -219,29 +200,27 @@ impl Campaign {
             member.create_data_dir()?;
             member.configure(args.trace.then_some(level.as_str()).as_slice())?;
         }
-        let mut nemesis = Nemesis::new(cluster, random);
-        nemesis.network = network;
         if args.soak {
-            nemesis.prepare_stalls(dir)?;
+            ensemble.prepare_stalls()?;
         }
-        Ok((nemesis, access, soak))
+        Ok((ensemble, access, soak))
     }
 
     fn new(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<Self> {
         let (servers, minutes) = (args.ensemble(), args.minutes);
         println!("chaos: {servers}, {minutes} minutes, --seed {seed}");
-        let (nemesis, access, soak) = if args.production {
-            let (nemesis, access) =
-                production::start(dir, args.servers.try_into()?, Random::new(seed))?;
-            (nemesis, access, None)
+        let (mut ensemble, access, soak) = if args.production {
+            let (ensemble, access) = production::start(dir, args.servers.try_into()?, seed)?;
+            (ensemble, access, None)
         } else {
-            Self::configure(args, dir, Random::new(seed))?
+            Self::configure(args, dir, seed)?
         };
-        let network = nemesis.network.as_ref().filter(|_| args.network);
-        let delay = network.map(|it| Profile::draw(seed).apply(it));
+        if args.network {
+            ensemble.delay_packets(Profile::draw(seed))?;
+        }
         let context = Arc::new(Context {
-            clients: nemesis.cluster.addresses(),
-            is_mixed: nemesis.cluster.is_mixed(),
+            clients: ensemble.cluster.addresses(),
+            is_mixed: ensemble.cluster.is_mixed(),
             has_hostile_tenant: args.production,
             ledger: Ledger::default(),
             recipes: RecipeLedger::default(),
@@ -254,32 +233,31 @@ impl Campaign {
             },
         });
         Ok(Self {
-            nemesis,
+            ensemble,
             soak,
             context,
             began: Instant::now(),
-            _delay: delay.transpose()?,
         })
     }
 
     fn run(mut self, args: &ChaosArgs) -> Result<()> {
-        self.nemesis.cluster.restart_all()?;
-        self.nemesis.await_complete()?;
-        workers::create_nodes(&self.context, &mut self.nemesis.random)?;
+        self.ensemble.cluster.restart_all()?;
+        self.ensemble.await_complete()?;
+        workers::create_nodes(&self.context, &mut self.ensemble.random)?;
         if let Some(soak) = &self.soak {
-            soak.start(&self.context, &mut self.nemesis.random)?;
+            soak.start(&self.context, &mut self.ensemble.random)?;
         }
-        let mut threads = workers::start(&self.context, &mut self.nemesis.random);
+        let mut threads = workers::start(&self.context, &mut self.ensemble.random);
         if args.production {
             threads.push(production::start_hostile_tenant(
-                &mut self.nemesis,
+                &mut self.ensemble,
                 Arc::clone(&self.context),
             ));
         }
         let outages = self.inject_faults(args);
         // Even if a fault has failed, the workers must end and the final checks must run.
-        let healed = self.nemesis.heal();
-        let whole = self.nemesis.await_complete();
+        let healed = self.ensemble.heal();
+        let whole = self.ensemble.await_complete();
         self.context.over.store(true, Ordering::SeqCst);
         for thread in threads {
             thread
@@ -290,29 +268,27 @@ impl Campaign {
         let outages = outages?;
         healed?;
         whole?;
-        let Nemesis {
-            cluster, random, ..
-        } = &mut self.nemesis;
-        let nodes = final_checks::verify(cluster, &self.context, random)?;
+        self.context.verify(&self.ensemble.verify()?)?;
+        // The runner would excuse the servers that have got a snapshot beside Apache's.
+        digests::agree(&self.context.clients, 0)?;
         let (faults, load) = (outages.len(), self.context.ledger.summary());
         let slowest = outages.iter().max().map_or(0, Duration::as_millis);
         println!(
-            "{faults} faults; {load}; {nodes} nodes, equal on all servers; slowest return to \
-             service {slowest} ms; nothing lost, no session lost"
+            "{faults} faults; {load}; slowest return to service {slowest} ms; nothing lost, no \
+             session lost"
         );
         println!("{}", self.context.recipes.summary());
-        self.check_logs()?;
         if args.trace {
-            let logs = self.nemesis.cluster.members.iter().map(Member::output);
+            let logs = self.ensemble.cluster.members.iter().map(Member::output);
             trace::validate_logs(&logs.collect::<Vec<_>>())?;
         }
         let Some(soak) = &self.soak else {
             return Ok(());
         };
-        let mut session = self.context.session(&mut self.nemesis.random);
+        let mut session = self.context.session(&mut self.ensemble.random);
         session.ensure_node(LAST)?;
         session.close()?;
-        soak.restore(&self.context, LAST, &mut self.nemesis.random)?;
+        soak.restore(&self.context, LAST)?;
         soak.verify()
     }
 
@@ -327,18 +303,18 @@ impl Campaign {
         let mut faults: Vec<_> = faults.filter(|it| it.0.contains(only)).collect();
         ensure!(!faults.is_empty(), "no fault has that name");
         loop {
-            self.nemesis.random.shuffle(&mut faults);
+            self.ensemble.random.shuffle(&mut faults);
             for &&(name, inject) in &faults {
                 if Instant::now() > end {
                     return Ok(outages);
                 }
                 // Memory can only be compared in processes that have been running for a while.
-                self.nemesis.keeps_processes = args.soak && Instant::now() > last_restart;
-                if self.nemesis.keeps_processes && nemesis::ends_processes(name) {
+                self.ensemble.keeps_processes = args.soak && Instant::now() > last_restart;
+                if self.ensemble.keeps_processes && faults::ends_processes(name) {
                     continue;
                 }
                 let at = self.began.elapsed().as_secs_f64();
-                inject(&mut self.nemesis).context(name)?;
+                inject(&mut self.ensemble).context(name)?;
                 let took = self.await_service().context(name)?;
                 println!(
                     "{at:>7.1} s  {name:<46} serves after {} ms",
@@ -348,7 +324,7 @@ impl Campaign {
                 self.check_violations()?;
                 if let Some(soak) = &mut self.soak {
                     pause(FAULT_INTERVAL.min(length / 40));
-                    soak.measure(&mut self.nemesis, &self.context)?;
+                    soak.measure(&mut self.ensemble, &self.context)?;
                 } else if args.production {
                     pause((FAULT_INTERVAL / 6).min(length / 400));
                 }
@@ -359,7 +335,7 @@ impl Campaign {
     /// Waits for an acknowledged write and returns how long that took.
     fn await_service(&mut self) -> Result<Duration> {
         // An older session might have expired: some faults last long.
-        let mut probe = self.context.session(&mut self.nemesis.random);
+        let mut probe = self.context.session(&mut self.ensemble.random);
         let began = Instant::now();
         let write = wire::set("/chaos", b"served");
         let reply = RECOVERY_WAIT
@@ -369,7 +345,7 @@ impl Campaign {
                 probe.try_call(op::SET_DATA, &write)
             })?;
         ensure!(reply.error == 0, "the probe gets error {}", reply.error);
-        self.nemesis.cluster.check()?;
+        self.ensemble.cluster.check()?;
         let took = began.elapsed();
         probe.close()?;
         Ok(took)
@@ -378,17 +354,6 @@ impl Campaign {
     fn check_violations(&self) -> Result<()> {
         let violations = self.context.ledger.violations();
         ensure!(violations.is_empty(), "{}", violations.join("\n"));
-        Ok(())
-    }
-
-    /// Checks that no server has logged an error about itself.
-    fn check_logs(&self) -> Result<()> {
-        for server in 0..self.nemesis.cluster.size() {
-            let log = self.nemesis.log_without_disk_faults(server);
-            let (_, mut errors) = logs::after_faults(&log);
-            errors.retain(|error| !error.contains(GRPC_REFUSED) && !error.contains(FAILING_DISK));
-            ensure!(errors.is_empty(), "server {} says: {errors:?}", server + 1);
-        }
         Ok(())
     }
 }

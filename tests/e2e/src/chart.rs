@@ -15,11 +15,10 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use roo_testkit::cluster::{Cluster, Member};
 use roo_testkit::servers::{free_ports, output_of, roo_binary, root};
-use roo_testkit::session::Session;
 
 use crate::certificates::{always, authority};
 use crate::peer_tls::refuse_plaintext;
-use crate::scenario::{in_work_dir, step, while_writing};
+use crate::scenario::{Scenario, USUAL_LOAD, in_work_dir, step};
 
 const CHART: &str = "packaging/chart/rookeeper";
 /// A node that a restored ensemble must have.
@@ -39,25 +38,26 @@ const REQUIRED: &str = "tls.secret=x,tls.betweenServers=require,generatePeerSecr
 /// Runs the test.
 pub(crate) fn run() -> Result<()> {
     in_work_dir("chart", |dir| {
-        let mut cluster = Cluster::builder(dir).prepare()?;
-        let pods = Pods::prepare(&cluster, dir)?;
-        step("values", || values::run(dir, &pods))?;
-        step("upgrades with broken pods", || degraded::run(dir))?;
-        let configuration = render("generatePeerSecret=false")?;
-        for member in &mut cluster.members {
-            member.create_data_dir()?;
-            pods.configure(member, &configuration)?;
-            member.restart()?;
-        }
-        cluster.await_ready()?;
-        let backup = cluster.members[0].data_dir().to_owned();
-        Session::open_soon(cluster.members[0].address())?.create(KEPT, b"")?;
-        while_writing(cluster, |cluster| {
-            STEPS
-                .iter()
-                .try_for_each(|values| step(values, || roll_out(cluster, &pods, values)))
+        Scenario::new().stopped().run_in(dir, |ensemble| {
+            let pods = Pods::prepare(&ensemble.cluster, dir)?;
+            step("values", || values::run(dir, &pods))?;
+            step("upgrades with broken pods", || degraded::run(dir))?;
+            let configuration = render("generatePeerSecret=false")?;
+            for member in &mut ensemble.cluster.members {
+                member.create_data_dir()?;
+                pods.configure(member, &configuration)?;
+                member.restart()?;
+            }
+            ensemble.open(0)?.create(KEPT, b"")?;
+            ensemble.under_load(USUAL_LOAD, |it, _| {
+                let mut roll_out =
+                    |values| step(values, || roll_out(&mut it.cluster, &pods, values));
+                STEPS.iter().try_for_each(|values| roll_out(values))
+            })
         })?;
-        step("restore", || restore::run(&dir.join("restored"), &backup))
+        step("restore", || {
+            restore::run(&dir.join("restored"), &dir.join("hosts/1"))
+        })
     })
 }
 
@@ -196,7 +196,8 @@ impl Pods {
                     (if has_port { with } else { without }).clone()
                 }
                 ("dataDir", _) => format!("dataDir={}", member.data_dir().display()),
-
+                // For the checks at the end.
+                ("4lw.commands.whitelist", _) => format!("{line},dump,hash"),
                 ("secureClientPort", _) => format!("secureClientPort={tls}"),
                 ("metricsProvider.httpPort", _) => format!("{key}={prometheus}"),
                 _ => self.with_own_files(line),

@@ -6,19 +6,17 @@ mod outsiders;
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use roo_testkit::cluster::{Cluster, Member};
-use roo_testkit::servers::{Server, free_port, output_of, root};
+use roo_testkit::servers::{free_port, output_of};
 use roo_testkit::session::Session;
 use serde_json::Value;
 
-use crate::scenario::{run_jobs, step};
+use crate::scenario::{Ensemble, Errors, Scenario, run_jobs, step};
 
 /// Arguments of `e2e ensemble-errors`.
 #[derive(Args, Debug)]
@@ -28,7 +26,8 @@ pub(crate) struct ErrorsArgs {
     only: Option<String>,
 }
 
-type Case = (&'static str, fn(&mut Fixture) -> Result<()>);
+/// A name, and a script that gets the correct server list.
+type Case = (&'static str, fn(&mut Ensemble, &[String]) -> Result<()>);
 
 const CASES: &[Case] = &[
     ("wrong-myid", wrong_my_id),
@@ -58,168 +57,90 @@ const CASES: &[Case] = &[
 pub(crate) fn run(arguments: &ErrorsArgs) -> Result<()> {
     let only = arguments.only.as_deref().unwrap_or_default();
     let chosen: Vec<_> = CASES.iter().filter(|it| it.0.contains(only)).collect();
+    let lines = ["tickTime=500", "initLimit=10", "syncLimit=5"];
+    let scenario = Scenario::new()
+        .settings(&lines)
+        .allow(Errors::AllButPanics)
+        .stopped();
     run_jobs(&chosen, 1, |(name, case)| {
         step(name, || {
-            let mut fixture = Fixture::new(&root().join("target/e2e/ensemble-errors").join(name))?;
-            case(&mut fixture)?;
-            fixture.check()
+            scenario.run(&format!("ensemble-errors-{name}"), |ensemble| {
+                ensemble.excused = vec![WRONG];
+                let list = ensemble.cluster.full_lines();
+                case(ensemble, &list)?;
+                // The correct servers must serve now, not only after a while.
+                GOOD.iter().try_for_each(|it| ensemble.try_write(*it))
+            })
         })
     })
 }
 
-const SERVERS: u16 = 3;
-const GOOD: [u16; 2] = [1, 2];
-const WRONG: u16 = 3;
+/// The indices of servers 1 and 2, which are set up correctly, and of the misconfigured server 3.
+const GOOD: [usize; 2] = [0, 1];
+const WRONG: usize = 2;
 
-const LINES: &[&str] = &["tickTime=500", "initLimit=10", "syncLimit=5"];
-
-/// Three servers: 1 and 2 are set up correctly, 3 is the misconfigured one.
-struct Fixture {
-    cluster: Cluster,
-    written: usize,
+/// A server list without one server.
+fn without(list: &[String], server: &str) -> Vec<String> {
+    Vec::from_iter(list.iter().filter(|it| !it.starts_with(server)).cloned())
 }
 
-impl Fixture {
-    fn new(work: &Path) -> Result<Self> {
-        Ok(Self {
-            cluster: Cluster::builder(work).settings(LINES).prepare()?,
-            written: 0,
-        })
-    }
-
-    /// The correct server list.
-    fn list(&self) -> Vec<String> {
-        self.cluster.full_lines()
-    }
-
-    /// The correct server list without one server.
-    fn list_without(&self, server: &str) -> Vec<String> {
-        let mut list = self.list();
-        list.retain(|line| !line.starts_with(server));
-        list
-    }
-
-    /// Starts a server in the directory of `id`, with `my_id` as its id.
-    fn start(&mut self, id: u16, my_id: u16, list: &[String], extra: &[&str]) -> Result<()> {
-        self.member(id).list = list.to_vec();
-        self.member(id).launch_as(my_id, extra)
-    }
-
-    fn member(&mut self, id: u16) -> &mut Member {
-        &mut self.cluster[usize::from(id - 1)]
-    }
-
-    fn server(&mut self, id: u16) -> Result<&mut Server> {
-        self.member(id).server()
-    }
-
-    fn address(&self, id: u16) -> SocketAddr {
-        self.cluster[usize::from(id - 1)].address()
-    }
-
-    /// Starts servers 1 and 2 and writes a node. Server 2 leads.
-    fn serve(&mut self) -> Result<()> {
-        self.serve_with(&self.list(), &[])
-    }
-
-    fn serve_with(&mut self, list: &[String], extra: &[&str]) -> Result<()> {
-        for id in GOOD {
-            self.start(id, id, list, extra)?;
-        }
-        for id in GOOD {
-            self.await_service(id)?;
-        }
-        self.write()
-    }
-
-    /// Restarts servers 1 and 2, one after the other, with another server list.
-    fn relist(&mut self, list: &[String]) -> Result<()> {
-        for id in GOOD {
-            self.member(id).stop()?;
-            self.start(id, id, list, &[])?;
-            self.await_service(id)?;
-        }
-        Ok(())
-    }
-
-    /// Waits until a server serves clients.
-    fn await_service(&mut self, id: u16) -> Result<()> {
-        self.server(id)?.await_word("srvr", "Mode: ")
-    }
-
-    /// Starts the misconfigured server.
-    fn start_misconfigured(&mut self, my_id: u16, list: &[String], extra: &[&str]) -> Result<()> {
-        self.start(WRONG, my_id, list, extra)
-    }
-
-    /// Waits until a server has logged a line that contains all of `texts`.
-    fn await_log(&mut self, id: u16, texts: &[&str]) -> Result<()> {
-        let line = self.server(id)?.await_line(texts)?;
-        println!("     {}", message(&line));
-        Ok(())
-    }
-
-    /// Waits until the misconfigured server has logged such a line and ended with this exit code.
-    fn refused(&mut self, texts: &[&str], code: i32) -> Result<()> {
-        self.await_log(WRONG, texts)?;
-        let status = self.server(WRONG)?.await_end()?;
-        ensure!(status.code() == Some(code), "{status} instead of {code}");
-        self.member(WRONG).kill()
-    }
-
-    /// Creates a node; `check` verifies that it isn't lost.
-    fn write(&mut self) -> Result<()> {
-        let path = format!("/n{}", self.written);
-        Session::open(self.address(1))?.create(&path, b"")?;
-        self.written += 1;
-        Ok(())
-    }
-
-    /// Checks that the correct servers accept writes and have lost none.
-    fn check(&mut self) -> Result<()> {
-        self.write()?;
-        GOOD.into_iter().try_for_each(|id| self.check_nodes(id))
-    }
-
-    /// Checks that a server has all written nodes after a sync.
-    fn check_nodes(&self, id: u16) -> Result<()> {
-        let mut session = Session::open(self.address(id))?;
-        session.sync()?;
-        for path in (0..self.written).map(|number| format!("/n{number}")) {
-            ensure!(session.exists(&path)?, "server {id} has lost {path}");
-        }
-        Ok(())
-    }
+/// Starts a correct server.
+fn start(ensemble: &mut Ensemble, server: usize, list: &[String], extra: &[&str]) -> Result<()> {
+    ensemble.cluster[server].list = list.to_vec();
+    ensemble.cluster[server].launch(extra)
 }
 
-/// A log line without its time.
-fn message(line: &str) -> String {
-    let rest = line.split_once(" WARN ").or(line.split_once(" INFO "));
-    rest.map_or(line, |(_, text)| text).to_owned()
+/// Starts the misconfigured server, with `my_id` as its id.
+fn start_wrong(ensemble: &mut Ensemble, my_id: u16, list: &[String], extra: &[&str]) -> Result<()> {
+    ensemble.cluster[WRONG].list = list.to_vec();
+    ensemble.cluster[WRONG].launch_as(my_id, extra)
 }
 
-fn wrong_my_id(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
-    fixture.start_misconfigured(7, &list, &[])?;
-    fixture.refused(&["myid", "7", "1, 2, 3"], 1)?;
-    fixture.start_misconfigured(3, &list, &["id=2"])?;
-    fixture.refused(&["myid", "id=2"], 2)?;
+/// Starts servers 1 and 2, and writes through them. Server 2 leads.
+fn serve(ensemble: &mut Ensemble, list: &[String], extra: &[&str]) -> Result<()> {
+    GOOD.iter()
+        .try_for_each(|it| start(ensemble, *it, list, extra))?;
+    ensemble.write_at(&GOOD)
+}
+
+/// Restarts servers 1 and 2, one after the other, with another server list.
+fn relist(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    GOOD.into_iter().try_for_each(|server| {
+        ensemble.cluster[server].stop()?;
+        start(ensemble, server, list, &[])?;
+        ensemble.write_at(&[server])
+    })
+}
+
+/// Waits until the misconfigured server has logged a line with all of `texts`, and ended with this code.
+fn refused(ensemble: &mut Ensemble, texts: &[&str], code: i32) -> Result<()> {
+    ensemble.await_log(WRONG, texts)?;
+    let status = ensemble.cluster[WRONG].server()?.await_end()?;
+    ensure!(status.code() == Some(code), "{status} instead of {code}");
+    ensemble.cluster[WRONG].kill()
+}
+
+fn wrong_my_id(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    start_wrong(ensemble, 7, &list, &[])?;
+    refused(ensemble, &["myid", "7", "1, 2, 3"], 1)?;
+    start_wrong(ensemble, 3, &list, &["id=2"])?;
+    refused(ensemble, &["myid", "id=2"], 2)?;
     // Use the id of a server on another host, whose address isn't local.
-    let mut elsewhere = fixture.list_without("server.1");
+    let mut elsewhere = without(list, "server.1");
     elsewhere.push("server.1=192.0.2.1:2888:3888".into());
-    fixture.start_misconfigured(1, &elsewhere, &[])?;
-    fixture.await_log(
+    start_wrong(ensemble, 1, &elsewhere, &[])?;
+    ensemble.await_log(
         WRONG,
         &["192.0.2.1", "check first whether this is server 1"],
     )?;
-    fixture.member(WRONG).kill()?;
-    let dir = fixture.member(WRONG).data_dir().to_owned();
+    ensemble.cluster[WRONG].kill()?;
+    let dir = ensemble.cluster[WRONG].data_dir().to_owned();
     fs::remove_dir_all(&dir)?;
     fs::create_dir_all(&dir)?;
     fs::write(dir.join("version-2"), "")?;
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.refused(&["version-2"], 3)
+    start_wrong(ensemble, 3, &list, &[])?;
+    refused(ensemble, &["version-2"], 3)
 }
 
 /// Whether the answer to `peer` says that the server and this one can't connect.
@@ -233,9 +154,9 @@ fn refuses(id: i64) -> impl Fn(&str) -> bool {
 }
 
 /// Server 3 claims to be server 1, and lists server 1 at another address than the others do.
-fn one_id_twice(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let [one, two, three] = &fixture.list()[..] else {
+fn one_id_twice(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let [one, two, three] = list else {
         bail!("three servers");
     };
     let list = [
@@ -243,68 +164,67 @@ fn one_id_twice(fixture: &mut Fixture) -> Result<()> {
         two.clone(),
         one.replace("server.1", "server.3"),
     ];
-    fixture.start_misconfigured(1, &list, &[])?;
-    fixture.await_log(WRONG, &["claims to be server 1, like this server"])?;
-    fixture.await_log(2, &["two servers claim to be server 1"])?;
-    fixture.server(2)?.await_response("peer", refuses(1))?;
-    fixture.write()?;
+    start_wrong(ensemble, 1, &list, &[])?;
+    ensemble.await_log(WRONG, &["claims to be server 1, like this server"])?;
+    ensemble.await_log(1, &["two servers claim to be server 1"])?;
+    ensemble.cluster[1]
+        .server()?
+        .await_response("peer", refuses(1))?;
+    ensemble.try_write(0)?;
     // The warning must disappear when the mistake is corrected.
-    fixture.member(WRONG).kill()?;
-    let server = fixture.server(2)?;
+    ensemble.cluster[WRONG].kill()?;
+    let server = ensemble.cluster[1].server()?;
     server.await_response("peer", |response| !refuses(1)(response))
 }
 
 /// The data directory is a copy of another server's, including `myid`; the server list is correct.
-fn copied_directory(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
-    let from = fixture.member(2).data_dir().to_owned();
-    let to = fixture.member(WRONG).data_dir().to_owned();
+fn copied_directory(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let from = ensemble.cluster[1].data_dir().to_owned();
+    let to = ensemble.cluster[WRONG].data_dir().to_owned();
     output_of(Command::new("cp").arg("-rT").args([&from, &to]))?;
     // The operator doesn't correct `myid`. On this machine, the ports of server 2 are in use.
-    let port = format!("clientPort={}", fixture.address(2).port());
-    fixture.start_misconfigured(2, &list, &[&port])?;
-    fixture.refused(&["cannot listen", "another"], 1)?;
+    let port = format!("clientPort={}", ensemble.cluster[1].address().port());
+    start_wrong(ensemble, 2, &list, &[&port])?;
+    refused(ensemble, &["cannot listen", "another"], 1)?;
     // With the correct `myid`, the copy is the same as an old backup.
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_service(WRONG)?;
-    fixture.write()?;
-    fixture.check_nodes(WRONG)
+    start_wrong(ensemble, 3, &list, &[])?;
+    ensemble.excused.clear();
+    Ok(())
 }
 
 /// Server 3 lists only the leader, server 2, and itself. It must join the existing ensemble and log
 /// that its list differs.
-fn other_lists(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let shorter = fixture.list_without("server.1");
-    fixture.start_misconfigured(3, &shorter, &[])?;
-    fixture.await_service(WRONG)?;
-    fixture.await_log(
+fn other_lists(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let shorter = without(list, "server.1");
+    start_wrong(ensemble, 3, &shorter, &[])?;
+    ensemble.write_at(&[WRONG])?;
+    ensemble.await_log(
         WRONG,
         &[
             "differs from the current configuration",
             "server.2, server.3",
         ],
     )?;
-    fixture.write()?;
-    fixture.check_nodes(WRONG)
+    ensemble.excused.clear();
+    Ok(())
 }
 
 /// Servers 1 and 2 don't list server 3. It must wait until they do.
-fn not_in_the_list(fixture: &mut Fixture) -> Result<()> {
-    let shorter = fixture.list_without("server.3");
-    fixture.serve_with(&shorter, &[])?;
-    let list = fixture.list();
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_log(WRONG, &["this server waits, and gets no data"])?;
-    fixture.await_log(
+fn not_in_the_list(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    let shorter = without(list, "server.3");
+    serve(ensemble, &shorter, &[])?;
+    start_wrong(ensemble, 3, &list, &[])?;
+    ensemble.await_log(WRONG, &["this server waits, and gets no data"])?;
+    ensemble.await_log(
         WRONG,
         &[
             "isn't a member of the ensemble: add it",
             "server.1, server.2, server.3",
         ],
     )?;
-    let server = fixture.server(WRONG)?;
+    let server = ensemble.cluster[WRONG].server()?;
     server.await_word("peer", r#""voters" : 2,"#)?;
     let configured = r#""configured" : "server.1, server.2, server.3""#;
     server.await_word("peer", configured)
@@ -312,48 +232,54 @@ fn not_in_the_list(fixture: &mut Fixture) -> Result<()> {
 
 /// Server 3 moves to another host after the server list has changed once. The other servers and the
 /// clients must learn its new address.
-fn replaced_host(fixture: &mut Fixture) -> Result<()> {
-    let shorter = fixture.list_without("server.3");
-    fixture.serve_with(&shorter, &[])?;
-    let mut list = fixture.list();
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.relist(&list)?;
-    for id in 1..=SERVERS {
-        fixture.server(id)?.await_word("peer", &list[2])?;
+fn replaced_host(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    let shorter = without(list, "server.3");
+    serve(ensemble, &shorter, &[])?;
+    let mut list = list.to_vec();
+    start_wrong(ensemble, 3, &list, &[])?;
+    relist(ensemble, &list)?;
+    for server in ensemble.servers() {
+        ensemble.cluster[server]
+            .server()?
+            .await_word("peer", &list[2])?;
     }
-    let old = format!(":{}:", fixture.member(WRONG).peers().port());
+    let old = format!(":{}:", ensemble.cluster[WRONG].peers().port());
     let new = format!(":{}:", free_port()?);
     list[2] = list[2].replace(&old, &new);
-    fixture.member(WRONG).stop()?;
-    fs::remove_dir_all(fixture.member(WRONG).data_dir())?;
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_service(WRONG)?;
-    fixture.relist(&list)?;
-    for id in 1..=SERVERS {
+    ensemble.cluster[WRONG].stop()?;
+    fs::remove_dir_all(ensemble.cluster[WRONG].data_dir())?;
+    start_wrong(ensemble, 3, &list, &[])?;
+    ensemble.write_at(&[WRONG])?;
+    relist(ensemble, &list)?;
+    for server in ensemble.servers() {
         let line = format!("{}\\n", list[2]);
         let agrees = |response: &str| {
             response.contains(&line) && response.contains(r#""configured" : null"#)
         };
-        fixture.server(id)?.await_response("peer", agrees)?;
+        ensemble.cluster[server]
+            .server()?
+            .await_response("peer", agrees)?;
     }
     Ok(())
 }
 
-fn other_ensemble(fixture: &mut Fixture) -> Result<()> {
-    let list = fixture.list();
-    fixture.serve_with(&list, &["ensemble.name=orders"])?;
-    fixture.start_misconfigured(3, &list, &["ensemble.name=payments"])?;
-    fixture.await_log(WRONG, &["belongs to another ensemble", "server 1"])?;
-    fixture.await_log(1, &["belongs to another ensemble", "server 3"])?;
-    ensure!(fixture.member(WRONG).mode().is_none(), "a stranger serves");
-    let stranger = fixture.server(WRONG)?;
+fn other_ensemble(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, &list, &["ensemble.name=orders"])?;
+    start_wrong(ensemble, 3, &list, &["ensemble.name=payments"])?;
+    ensemble.await_log(WRONG, &["belongs to another ensemble", "server 1"])?;
+    ensemble.await_log(0, &["belongs to another ensemble", "server 3"])?;
+    ensure!(
+        ensemble.cluster[WRONG].mode().is_none(),
+        "a stranger serves"
+    );
+    let stranger = ensemble.cluster[WRONG].server()?;
     stranger.await_response("peer", refuses(1))?;
     stranger.await_response("peer", refuses(2))
 }
 
-fn garbage(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let peers = fixture.member(1).peers();
+fn garbage(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let peers = ensemble.cluster[0].peers();
     let texts: [&[u8]; 5] = [
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
         b"ruok",
@@ -369,14 +295,14 @@ fn garbage(fixture: &mut Fixture) -> Result<()> {
         let _ = stream.write_all(text);
         let _ = stream.read_to_end(&mut Vec::new());
     }
-    fixture.await_log(1, &["does not speak RooKeeper's peer protocol"])
+    ensemble.await_log(0, &["does not speak RooKeeper's peer protocol"])?;
+    Ok(())
 }
 
 /// A member with invalid epoch files says so, and recovers.
-fn epochs(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
-    let dir = fixture.member(WRONG).data_dir().join("version-2");
+fn epochs(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let dir = ensemble.cluster[WRONG].data_dir().join("version-2");
     for (accepted, current, texts) in [
         ("one", "0", ["acceptedEpoch", "\"one\""]),
         ("-1", "0", ["acceptedEpoch", "\"-1\""]),
@@ -387,129 +313,120 @@ fn epochs(fixture: &mut Fixture) -> Result<()> {
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("acceptedEpoch"), accepted)?;
         fs::write(dir.join("currentEpoch"), current)?;
-        fixture.start_misconfigured(3, &list, &[])?;
-        fixture.await_log(WRONG, &texts)?;
-        fixture.await_service(WRONG)?;
-        fixture.check_nodes(WRONG)?;
-        fixture.member(WRONG).kill()?;
-        fixture.member(WRONG).wipe()?;
+        start_wrong(ensemble, 3, &list, &[])?;
+        ensemble.await_log(WRONG, &texts)?;
+        ensemble.check_service(&[WRONG])?;
+        ensemble.cluster[WRONG].kill()?;
+        ensemble.cluster[WRONG].wipe()?;
     }
     Ok(())
 }
 
 /// A server has accepted a much later epoch. The leader must step down, and the next one must start
 /// a later epoch.
-fn epochs_ahead(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
-    let dir = fixture.member(WRONG).data_dir().join("version-2");
+fn epochs_ahead(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let dir = ensemble.cluster[WRONG].data_dir().join("version-2");
     fs::create_dir_all(&dir)?;
     fs::write(dir.join("acceptedEpoch"), "1000")?;
     fs::write(dir.join("currentEpoch"), "0")?;
-    fixture.start_misconfigured(3, &list, &[])?;
-    for id in 1..=SERVERS {
-        let server = fixture.server(id)?;
+    start_wrong(ensemble, 3, &list, &[])?;
+    for server in ensemble.servers() {
+        let server = ensemble.cluster[server].server()?;
         server.await_word("peer", r#""epoch" : 1001"#)?;
         server.await_word("srvr", "Mode: ")?;
     }
-    fixture.write()?;
-    fixture.check_nodes(WRONG)
+    ensemble.excused.clear();
+    Ok(())
 }
 
-fn no_quorum(fixture: &mut Fixture) -> Result<()> {
-    let list = fixture.list();
-    fixture.start(1, 1, &list, &[])?;
-    fixture.await_log(
-        1,
+fn no_quorum(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    start(ensemble, 0, &list, &[])?;
+    ensemble.await_log(
+        0,
         &["no leader", "1 of 3", "2 are needed; start servers 2 and 3"],
     )?;
-    let response = fixture.server(1)?.word("srvr")?;
+    let response = ensemble.cluster[0].server()?.word("srvr")?;
     ensure!(
         response.starts_with("This ZooKeeper instance is not currently serving requests\n"),
         "{response}"
     );
     ensure!(
-        Session::open(fixture.address(1)).is_err(),
+        Session::open(ensemble.cluster[0].address()).is_err(),
         "a server alone gives out sessions"
     );
-    fixture.start(2, 2, &list, &[])?;
-    for id in GOOD {
-        fixture.await_service(id)?;
-    }
-    fixture.write()
+    start(ensemble, 1, &list, &[])?;
+    ensemble.write_at(&GOOD)
 }
 
 /// Two of three new servers must wait for the third, which may have data, and log this.
-fn first_start(fixture: &mut Fixture) -> Result<()> {
-    let list = fixture.list();
-    for id in 1..=SERVERS {
+fn first_start(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    for server in ensemble.servers() {
         // No file `initialize`.
-        fs::create_dir_all(fixture.member(id).data_dir())?;
+        fs::create_dir_all(ensemble.cluster[server].data_dir())?;
     }
-    for id in GOOD {
-        fixture.start(id, id, &list, &[])?;
+    for server in GOOD {
+        start(ensemble, server, &list, &[])?;
     }
-    for id in GOOD {
-        fixture.await_log(
-            id,
+    for server in GOOD {
+        ensemble.await_log(
+            server,
             &["the first start needs all 3 voting servers; start server 3"],
         )?;
     }
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_service(1)?;
-    fixture.await_service(2)
+    start_wrong(ensemble, 3, &list, &[])?;
+    ensemble.write_at(&GOOD)
 }
 
 /// The server's name resolves only to the loopback address, as in Debian's /etc/hosts.
-fn hidden_host(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
+fn hidden_host(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
     let line = |at: usize, host: &str| list[at].replacen("127.0.0.1", host, 1);
     let list = [
         line(0, "127.0.0.1"),
         line(1, "zk-2.does-not-exist.invalid"),
         line(2, "localhost"),
     ];
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_log(
+    start_wrong(ensemble, 3, &list, &[])?;
+    ensemble.await_log(
         WRONG,
         &["servers on other hosts cannot reach this one", "localhost"],
-    )
+    )?;
+    Ok(())
 }
 
 /// The server's name isn't in DNS yet, as in a Kubernetes `StatefulSet`. The server must wait, log
 /// this, answer probes, and stop when asked.
-fn no_address_yet(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let port = fixture.member(WRONG).peers().port();
-    let mut list = fixture.list_without("server.3");
-    let client = fixture.address(WRONG);
+fn no_address_yet(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let port = ensemble.cluster[WRONG].peers().port();
+    let mut list = without(list, "server.3");
+    let client = ensemble.cluster[WRONG].address();
     list.push(format!(
         "server.3=zk-2.does-not-exist.invalid:{port};{client}"
     ));
-    fixture.start_misconfigured(3, &list, &[])?;
-    fixture.await_log(
+    start_wrong(ensemble, 3, &list, &[])?;
+    ensemble.await_log(
         WRONG,
         &["zk-2.does-not-exist.invalid", "trying again each second"],
     )?;
-    let server = fixture.server(WRONG)?;
+    let server = ensemble.cluster[WRONG].server()?;
     server.await_word("ruok", "imok")?;
     server.await_word("srvr", "not currently serving requests")?;
-    fixture.member(WRONG).stop()
+    ensemble.cluster[WRONG].stop()
 }
 
-fn port_taken(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
-    let peers = fixture.member(WRONG).peers();
+fn port_taken(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    let peers = ensemble.cluster[WRONG].peers();
     let taken = TcpListener::bind(peers)?;
-    fixture.start_misconfigured(3, &list, &["electionPortBindRetry=1"])?;
+    start_wrong(ensemble, 3, &list, &["electionPortBindRetry=1"])?;
     let port = peers.port().to_string();
-    fixture.refused(&["cannot listen for other servers", &port], 14)?;
+    refused(ensemble, &["cannot listen for other servers", &port], 14)?;
     drop(taken);
-    let clients = fixture.address(WRONG);
+    let clients = ensemble.cluster[WRONG].address();
     let _taken = TcpListener::bind(clients)?;
-    fixture.start_misconfigured(3, &list, &[])?;
+    start_wrong(ensemble, 3, &list, &[])?;
     let port = clients.port().to_string();
-    fixture.refused(&["cannot listen", &port], 1)
+    refused(ensemble, &["cannot listen", &port], 1)
 }

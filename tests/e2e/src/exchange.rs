@@ -16,7 +16,7 @@ use roo_testkit::wire::{Client, ConnectRequest};
 use crate::diff::exclusions::Purpose;
 use crate::diff::generate::Generator;
 use crate::diff::steps::Step;
-use crate::mixed::trees::{self, ServerState};
+use crate::scenario::trees::{self, Tree};
 use ledger::Ledger;
 
 /// Arguments of `e2e exchange`.
@@ -47,7 +47,7 @@ pub(crate) fn run(args: &ExchangeArgs) -> Result<()> {
     let _ = std::fs::remove_dir_all(&dir);
     let _ = std::fs::remove_file(dir.with_extension("log"));
     let mut ledger = Ledger::default();
-    let mut left: Option<ServerState> = None;
+    let mut left: Option<Tree> = None;
     for round in 0..args.rounds {
         let server = open(&dir, round)?;
         let found = verify(&server, left.clone(), &mut ledger)?;
@@ -100,7 +100,7 @@ fn open(dir: &Path, round: u32) -> Result<Server> {
 }
 
 /// Compares a server's data with what the previous server had. Returns the number of nodes.
-fn verify(server: &Server, left: Option<ServerState>, ledger: &mut Ledger) -> Result<usize> {
+fn verify(server: &Server, left: Option<Tree>, ledger: &mut Ledger) -> Result<usize> {
     let kind = server.kind;
     let zxid = figure(server, "srvr", "Zxid: 0x", 16)?;
     ensure!(
@@ -165,7 +165,7 @@ fn work(server: &Server, seed: u64) -> Result<()> {
 }
 
 /// All nodes, except those that are written while the server is killed.
-fn nodes(server: &Server) -> Result<ServerState> {
+fn nodes(server: &Server) -> Result<Tree> {
     let mut nodes = trees::walk(server.address)?;
     nodes.retain(|path, _| !path.starts_with(&format!("/{}", ledger::NAME)));
     Ok(nodes)

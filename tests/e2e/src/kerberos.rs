@@ -63,7 +63,7 @@ pub(crate) fn run() -> Result<()> {
         kdc,
         directory,
     };
-    ensembles::run(&fixture.directory.join("ensembles"))?;
+    ensembles::run()?;
     fixture.missing_keys()?;
     for kind in [Kind::Apache, Kind::Roo] {
         let server = fixture.server(kind, &[])?;

@@ -5,17 +5,15 @@
 mod clients;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use roo_testkit::cluster::Cluster;
-use roo_testkit::random::{Random, fresh_seed};
+use roo_testkit::random::fresh_seed;
 use roo_testkit::servers::{hosts, output_of, roo_binary};
 
-use crate::scenario::in_work_dir;
+use crate::scenario::{Ensemble, Scenario};
 use clients::{Clients, LIBRARIES};
 
 /// Arguments of `e2e leader-changes`.
@@ -52,21 +50,21 @@ pub(crate) fn transfer_command(servers: &[SocketAddr], to: u16) -> Command {
 /// Runs the test.
 pub(crate) fn run(args: &LeaderChangesArgs) -> Result<()> {
     let seed = args.seed.unwrap_or_else(fresh_seed);
-    let outcome = in_work_dir("leader-changes", |dir| check(args, seed, dir));
+    let outcome = Scenario::new()
+        .seed(seed)
+        .run("leader-changes", |it| change_leaders(it, args));
     outcome.with_context(|| format!("--seed {seed}"))
 }
 
-fn check(args: &LeaderChangesArgs, seed: u64, dir: &Path) -> Result<()> {
+fn change_leaders(ensemble: &mut Ensemble, args: &LeaderChangesArgs) -> Result<()> {
     let mut changes = vec![Change::Transfer; args.transfers];
     changes.extend(vec![Change::Kill; args.kills]);
-    let mut random = Random::new(seed);
-    random.shuffle(&mut changes);
-    let mut cluster = Cluster::builder(&dir.join("servers")).start()?;
-    let mut clients = Clients::start(&args.only, &cluster.addresses(), dir)?;
+    ensemble.random.shuffle(&mut changes);
+    let mut clients = Clients::start(&args.only, &ensemble.cluster.addresses(), &ensemble.dir)?;
     clients.await_writes()?;
     let began = Instant::now();
     for (number, change) in (1..).zip(changes) {
-        let outcome = apply(change, &mut cluster, &mut clients, &mut random);
+        let outcome = apply(change, ensemble, &mut clients);
         outcome.with_context(|| format!("change {number} ({change:?})"))?;
     }
     println!(
@@ -77,16 +75,11 @@ fn check(args: &LeaderChangesArgs, seed: u64, dir: &Path) -> Result<()> {
         began.elapsed()
     );
     clients.print_totals();
-    drop(clients);
-    cluster.check_logs()
+    Ok(())
 }
 
-fn apply(
-    change: Change,
-    cluster: &mut Cluster,
-    clients: &mut Clients,
-    random: &mut Random,
-) -> Result<()> {
+fn apply(change: Change, ensemble: &mut Ensemble, clients: &mut Clients) -> Result<()> {
+    let (cluster, random) = (&mut ensemble.cluster, &mut ensemble.random);
     let leader = cluster.await_leader()?;
     match change {
         Change::Transfer => {

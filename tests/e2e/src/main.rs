@@ -19,7 +19,6 @@ mod containers;
 mod cost;
 mod counter;
 mod diff;
-mod digests;
 mod disk_faults;
 mod dns_outage;
 mod ensemble_errors;

@@ -1,16 +1,13 @@
 //! `e2e mixed`: ensembles in which some servers are Apache ZooKeeper's and the others RooKeeper.
 //!
-//! Each scenario starts its own ensemble. At its end, all servers must have the same data, and no
-//! server may have logged an error. `--kinds jjj` runs the test against Apache ZooKeeper alone, to
-//! validate it and to compare times. With `ZOOKEEPER_LOG=INFO`, Apache's servers log more.
+//! `--kinds jjj` runs the test against Apache ZooKeeper alone, to validate it and to compare times.
+//! With `ZOOKEEPER_LOG=INFO`, Apache's servers log more.
 
-mod fixture;
 mod identities;
 mod joins;
 mod kinds;
 mod leaders;
 mod local_sessions;
-pub(crate) mod logs;
 mod masters;
 mod observer;
 mod operations;
@@ -19,9 +16,9 @@ mod quotas;
 mod reconfigurations;
 mod replacement;
 mod restores;
+mod roles;
 mod security;
 mod syncs;
-pub(crate) mod trees;
 
 use std::path::Path;
 
@@ -30,13 +27,12 @@ use clap::Args;
 use roo_testkit::apache::{self, NEWEST};
 use roo_testkit::random::fresh_seed;
 use roo_testkit::servers::Kind;
+use roo_testkit::writers::SessionMode;
 
 use crate::network::profile::NetworkArgs;
-use crate::scenario::in_work_dir;
+use crate::scenario::{Ensemble, Errors, Links, Scenario, in_work_dir};
 use crate::{diff, quorums};
-use fixture::Fixture;
 use kinds::ServerSpec;
-use logs::Faults;
 
 pub(crate) use kinds::Kinds;
 
@@ -65,32 +61,33 @@ pub(crate) struct MixedArgs {
     network: NetworkArgs,
 }
 
+/// Lines of every zoo.cfg. Learners get the log unless it's larger than a snapshot.
+const LINES: &[&str] = &[
+    "tickTime=500",
+    "maxSessionTimeout=60000",
+    "extendedTypesEnabled=true",
+    "snapshotSizeFactor=1",
+    "znode.container.checkIntervalMs=1000",
+];
+
+const LOAD: &[SessionMode] = &[SessionMode::LongLived; 3];
+
 /// What the scenarios need to know.
-#[derive(Clone)]
 struct Parameters<'a> {
     arguments: &'a MixedArgs,
     /// Apache's servers.
     java: Kind,
     dir: &'a Path,
-    servers: Vec<ServerSpec>,
-    /// Additional lines of every zoo.cfg.
-    lines: &'a [&'a str],
-    faults: Faults,
+    scenario: Scenario,
 }
 
-type Scenario = (&'static str, fn(&Parameters<'_>) -> Result<()>);
+type Case = (&'static str, fn(&Parameters<'_>) -> Result<()>);
 
-const SCENARIOS: &[Scenario] = &[
+const SCENARIOS: &[Case] = &[
     ("joins", |it| it.run(joins::scenario)),
     ("operations", |it| {
-        let faults = Faults::No;
-        Fixture::run(
-            &Parameters {
-                faults,
-                ..it.clone()
-            },
-            operations::scenario,
-        )
+        let scenario = it.scenario.clone().allow(Errors::None);
+        scenario.run_in(it.dir, operations::scenario)
     }),
     ("differences", |it| {
         let seed = it.arguments.seed.unwrap_or_else(fresh_seed);
@@ -101,7 +98,8 @@ const SCENARIOS: &[Scenario] = &[
     ("syncs", |it| it.run(syncs::scenario)),
     ("replacement", |it| {
         let apache = it.with_servers(Kinds::all);
-        apache.run(|fixture| replacement::scenario(fixture, &it.servers, it.arguments.rounds))
+        let servers = it.arguments.kinds.servers(it.java);
+        apache.run(|ensemble| replacement::scenario(ensemble, &servers, it.arguments.rounds))
     }),
     ("tls", |it| it.run(security::tls)),
     ("sasl", |it| it.run(security::sasl)),
@@ -122,9 +120,9 @@ const SCENARIOS: &[Scenario] = &[
     }),
     ("groups", |it| {
         let five = it.with_servers(Kinds::five_voters);
-        five.with_lines(quorums::GROUPS).run(|fixture| {
-            quorums::lose_groups(&mut fixture.cluster)?;
-            fixture.cluster.restart_all()
+        five.with_lines(quorums::GROUPS).run(|ensemble| {
+            quorums::lose_groups(ensemble)?;
+            ensemble.cluster.restart_all()
         })
     }),
     ("local sessions", |it| {
@@ -144,21 +142,27 @@ const SCENARIOS: &[Scenario] = &[
 /// The scenarios that don't rely on loopback addresses, and so can run on a slow network.
 const ON_HOSTS: [&str; 3] = ["leaders", "observer", "replacement"];
 
-impl<'a> Parameters<'a> {
+impl Parameters<'_> {
     fn with_servers(&self, choose: fn(&Kinds, Kind) -> Vec<ServerSpec>) -> Self {
-        let mut changed = self.clone();
-        changed.servers = choose(&self.arguments.kinds, self.java);
-        changed
+        let servers = choose(&self.arguments.kinds, self.java);
+        let scenario = self.scenario.clone().roles(&servers);
+        Self { scenario, ..*self }
     }
 
-    fn with_lines(&self, lines: &'a [&'a str]) -> Self {
-        let mut changed = self.clone();
-        changed.lines = lines;
-        changed
+    fn with_lines(&self, lines: &[&str]) -> Self {
+        let scenario = self.scenario.clone().settings(lines);
+        Self { scenario, ..*self }
     }
 
-    fn run(&self, scenario: impl FnOnce(&mut Fixture) -> Result<()>) -> Result<()> {
-        Fixture::run(self, scenario)
+    fn run(&self, script: impl FnOnce(&mut Ensemble) -> Result<()>) -> Result<()> {
+        self.scenario.run_in(self.dir, |ensemble| {
+            script(ensemble)?;
+            ensure!(
+                ensemble.servers().eq(ensemble.members()),
+                "a server is left out"
+            );
+            ensemble.settle().map(drop)
+        })
     }
 }
 
@@ -169,27 +173,27 @@ pub(crate) fn run(arguments: &MixedArgs) -> Result<()> {
         version => Kind::Older(apache::older(version)?),
     };
     let kinds = &arguments.kinds;
+    let mut scenario = Scenario::new().roles(&kinds.servers(java)).settings(LINES);
     let has_hosts = arguments.network.profile().is_some();
     if has_hosts {
+        scenario = scenario.links(Links::Hosts(arguments.network.profile()));
         // Nothing can be downloaded in the namespace.
         java.release().map(apache::class_path_of).transpose()?;
         crate::network::isolate_process()?;
     }
-    let is_chosen = |(name, _): &&Scenario| {
+    let is_chosen = |(name, _): &&Case| {
         name.contains(&arguments.only) && (!has_hosts || ON_HOSTS.contains(name))
     };
-    let chosen: Vec<&Scenario> = SCENARIOS.iter().filter(is_chosen).collect();
+    let chosen: Vec<&Case> = SCENARIOS.iter().filter(is_chosen).collect();
     ensure!(!chosen.is_empty(), "no scenario has that name");
-    for (name, scenario) in chosen {
+    for (name, case) in chosen {
         println!("{name} with {kinds}, release {}", arguments.release);
         let outcome = in_work_dir("mixed", |dir| {
-            scenario(&Parameters {
+            case(&Parameters {
                 arguments,
                 java,
                 dir,
-                servers: kinds.servers(java),
-                lines: &[],
-                faults: Faults::Yes,
+                scenario: scenario.clone(),
             })
         });
         outcome.with_context(|| format!("{name} with {kinds}"))?;

@@ -14,7 +14,7 @@ use roo_tls::pki::Authority;
 use rustix::process::Signal;
 
 use crate::certificates::{always, authority};
-use crate::scenario::{in_work_dir, step, while_writing};
+use crate::scenario::{Ensemble, Scenario, USUAL_LOAD, step};
 
 /// The keys of each step of the change, as in the book and in Apache's documentation.
 pub(crate) const STEPS: &[(&str, &[&str])] = &[
@@ -27,81 +27,65 @@ const RENEWED: &str = "with other servers use the new certificates";
 
 /// Runs the test.
 pub(crate) fn run() -> Result<()> {
-    in_work_dir("peer-tls", |dir| {
-        let cluster = Cluster::builder(dir).start()?;
-        while_writing(cluster, |cluster| Fixture { cluster, dir }.run_scenario())
+    Scenario::new().run("peer-tls", |ensemble| {
+        ensemble.under_load(USUAL_LOAD, |ensemble, load| {
+            let old = authority("CN=Old")?;
+            issue(ensemble, &old)?;
+            trust(ensemble, &[&old])?;
+            for (what, keys) in STEPS {
+                step(what, || {
+                    ensemble.restart_in_turn(load, |it, at| restart(it, at, keys))
+                })?;
+            }
+            refuse_plaintext(&ensemble.cluster)?;
+            let new = authority("CN=New")?;
+            trust(ensemble, &[&old, &new])?;
+            step("trust both CAs", || reload(ensemble))?;
+            issue(ensemble, &new)?;
+            step("new certificates", || reload(ensemble))?;
+            trust(ensemble, &[&new])?;
+            step("trust the new CA", || reload(ensemble))?;
+            // The servers have kept their connections. New ones need the new certificates.
+            restart(ensemble, 0, STEPS[2].1)
+        })
     })
 }
 
-struct Fixture<'e> {
-    cluster: &'e mut Cluster,
-    dir: &'e Path,
+/// Issues a certificate for each server.
+fn issue(ensemble: &Ensemble, authority: &Authority) -> Result<()> {
+    ensemble.servers().try_for_each(|server| {
+        let issued = authority.server(&["127.0.0.1"], always())?;
+        replace(
+            &ensemble.dir.join(format!("{server}.pem")),
+            &issued.key_store(),
+        )
+    })
 }
 
-impl Fixture<'_> {
-    fn run_scenario(&mut self) -> Result<()> {
-        let old = authority("CN=Old")?;
-        self.issue(&old)?;
-        self.trust(&[&old])?;
-        for (what, keys) in STEPS {
-            let mut all = 0..self.cluster.size();
-            step(what, || all.try_for_each(|it| self.restart(it, keys)))?;
-        }
-        refuse_plaintext(self.cluster)?;
-        let new = authority("CN=New")?;
-        self.trust(&[&old, &new])?;
-        self.reload("trust both CAs")?;
-        self.issue(&new)?;
-        self.reload("new certificates")?;
-        self.trust(&[&new])?;
-        self.reload("trust the new CA")?;
-        // The servers have kept their connections. New ones need the new certificates.
-        self.restart(0, STEPS[2].1)
-    }
+fn trust(ensemble: &Ensemble, authorities: &[&Authority]) -> Result<()> {
+    let certificates = String::from_iter(authorities.iter().map(|it| it.certificate()));
+    replace(&ensemble.dir.join("trusted.pem"), &certificates)
+}
 
-    /// Issues a certificate for each server.
-    fn issue(&self, authority: &Authority) -> Result<()> {
-        for member in &self.cluster.members {
-            let issued = authority.server(&["127.0.0.1"], always())?;
-            let path = self.dir.join(format!("{}.pem", member.id));
-            replace(&path, &issued.key_store())?;
-        }
-        Ok(())
-    }
+/// Restarts a server with these keys.
+fn restart(ensemble: &mut Ensemble, server: usize, keys: &[&str]) -> Result<()> {
+    let (dir, member) = (ensemble.dir.display(), &mut ensemble.cluster[server]);
+    member.settings = vec![
+        format!("ssl.quorum.keyStore.location={dir}/{server}.pem"),
+        format!("ssl.quorum.trustStore.location={dir}/trusted.pem"),
+    ];
+    member.stop()?;
+    member.launch(keys)
+}
 
-    fn trust(&self, authorities: &[&Authority]) -> Result<()> {
-        let certificates = authorities.iter().map(|authority| authority.certificate());
-        replace(
-            &self.dir.join("trusted.pem"),
-            &certificates.collect::<String>(),
-        )
-    }
-
-    /// Restarts a server with these keys, and waits until it serves again.
-    fn restart(&mut self, server: usize, keys: &[&str]) -> Result<()> {
-        let own = self.dir.join(format!("{}.pem", server + 1));
-        let trusted = self.dir.join("trusted.pem");
-        let member = &mut self.cluster[server];
-        member.settings = vec![
-            format!("ssl.quorum.keyStore.location={}", own.display()),
-            format!("ssl.quorum.trustStore.location={}", trusted.display()),
-        ];
-        member.stop()?;
-        member.launch(keys)?;
-        self.cluster.await_ready()
-    }
-
-    /// Makes all servers read their files, and waits until they have.
-    fn reload(&mut self, what: &str) -> Result<()> {
-        step(what, || {
-            self.cluster.members.iter().try_for_each(|member| {
-                let renewals = || member.output().matches(RENEWED).count();
-                let before = renewals();
-                member.running()?.signal(Signal::HUP)?;
-                wait_until("a server reloads its files", || Ok(renewals() != before))
-            })
-        })
-    }
+/// Makes all servers read their files, and waits until they have.
+fn reload(ensemble: &Ensemble) -> Result<()> {
+    ensemble.cluster.members.iter().try_for_each(|member| {
+        let renewals = || member.output().matches(RENEWED).count();
+        let before = renewals();
+        member.running()?.signal(Signal::HUP)?;
+        wait_until("a server reloads its files", || Ok(renewals() != before))
+    })
 }
 
 /// Checks that the servers require TLS: they answer anything else with an alert.

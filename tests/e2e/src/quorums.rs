@@ -3,20 +3,16 @@
 //!
 //! `--server apache` runs the same tests against Apache ZooKeeper, to validate them.
 
-use std::path::Path;
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use roo_testkit::cluster::{Cluster, Role};
+use roo_testkit::cluster::{Cluster, Member, Role};
 use roo_testkit::servers::Kind;
 use roo_testkit::session::Session;
 use roo_testkit::wait::{Wait, wait_until};
-use roo_testkit::wire::code;
-use roo_testkit::writers::{SessionMode, Writers};
+use roo_testkit::writers::SessionMode;
 
 use crate::reconfig::ServerChoice;
-use crate::scenario::{in_work_dir, step};
+use crate::scenario::{Ensemble, Scenario, step};
 
 /// Arguments of `e2e quorums`.
 #[derive(Args, Debug)]
@@ -26,66 +22,55 @@ pub(crate) struct QuorumsArgs {
     server: ServerChoice,
 }
 
-type Case = (&'static str, fn(Kind, &Path) -> Result<Cluster>);
-
-const CASES: &[Case] = &[
-    ("observers serve and do not count", observers),
-    ("groups and weights decide what a quorum is", groups),
-    (
-        "a leader with leaderServes=no leaves clients to the others",
-        leader_serves_nobody,
-    ),
-];
-
-/// A guarantee of RooKeeper only: Apache ZooKeeper can get two leaders while five servers become
-/// three.
-const OURS: &[Case] = &[(
-    "an ensemble grows and shrinks by its configurations, and no write is lost",
-    by_configurations,
-)];
-
-const TICK: &str = "tickTime=500";
-
-/// Counts the calls of [`serve`], so that each uses different paths.
-static ROUND: AtomicU32 = AtomicU32::new(0);
-
 /// Runs the test.
 pub(crate) fn run(arguments: &QuorumsArgs) -> Result<()> {
-    let ours = match arguments.server.kind() {
-        Kind::Roo | Kind::OtherRoo(_) => OURS,
-        _ => &[],
-    };
     let kind = arguments.server.kind();
-    in_work_dir("quorums", |dir| {
-        let mut cases = CASES.iter().chain(ours);
-        cases.try_for_each(|(name, case)| step(name, || case(kind, dir)?.check_logs()))
-    })
-}
-
-fn observers(kind: Kind, dir: &Path) -> Result<Cluster> {
+    let base = |count| {
+        Scenario::new()
+            .servers(kind, count)
+            .settings(&["tickTime=500"])
+    };
+    let check = |what, scenario: Scenario, script: fn(&mut Ensemble) -> Result<()>| {
+        step(what, || scenario.run("quorums", script))
+    };
     let mut servers = vec![(kind, Role::Participant); 3];
     servers.push((kind, Role::Observer));
-    let builder = Cluster::builder(dir).members(&servers);
-    let mut cluster = builder.settings(&[TICK]).start()?;
+    let what = "observers serve and do not count";
+    check(what, base(4).roles(&servers), observers)?;
+    let what = "groups and weights decide what a quorum is";
+    check(what, base(5).settings(GROUPS), lose_groups)?;
+    let what = "a leader with leaderServes=no leaves clients to the others";
+    check(what, base(3).stopped(), leader_serves_nobody)?;
+    // Apache ZooKeeper can get two leaders while five servers become three.
+    if kind != Kind::Roo {
+        return Ok(());
+    }
+    let what = "an ensemble grows and shrinks by its configurations, and no write is lost";
+    check(
+        what,
+        base(5).settings(&["syncLimit=8"]).stopped(),
+        by_configurations,
+    )
+}
+
+fn observers(ensemble: &mut Ensemble) -> Result<()> {
     let observer = 3;
-    cluster[observer].await_mode("observer")?;
-    serve(&mut cluster, &[0, 1, 2, 3])?;
+    ensemble.cluster[observer].await_mode("observer")?;
+    ensemble.check_service(&[0, 1, 2, 3])?;
     // The observer must rejoin the same leader.
-    cluster[observer].kill()?;
-    serve(&mut cluster, &[0, 1, 2])?;
-    cluster[observer].restart()?;
-    cluster[observer].await_mode("observer")?;
+    ensemble.cluster[observer].kill()?;
+    ensemble.check_service(&[0, 1, 2])?;
+    ensemble.cluster[observer].restart()?;
+    ensemble.cluster[observer].await_mode("observer")?;
     // One of three voters isn't a quorum; the observer doesn't count.
-    let leader = cluster.await_leader()?;
+    let leader = ensemble.cluster.await_leader()?;
     let follower = (0..3).find(|one| *one != leader).context("a follower")?;
-    cluster[leader].kill()?;
-    cluster[follower].kill()?;
-    await_no_service(&mut cluster)?;
-    cluster[follower].restart()?;
-    cluster[observer].await_mode("observer")?;
-    let up: Vec<usize> = (0..4).filter(|one| *one != leader).collect();
-    serve(&mut cluster, &up)?;
-    Ok(cluster)
+    ensemble.cluster[leader].kill()?;
+    ensemble.cluster[follower].kill()?;
+    await_no_service(&ensemble.cluster)?;
+    ensemble.cluster[follower].restart()?;
+    ensemble.cluster[observer].await_mode("observer")?;
+    Ok(())
 }
 
 /// Group 1 needs servers 1 and 2, since server 3 has weight 0; groups 2 and 3 have one server each.
@@ -100,89 +85,80 @@ pub(crate) const GROUPS: &[&str] = &[
     "weight.5=1",
 ];
 
-fn groups(kind: Kind, dir: &Path) -> Result<Cluster> {
-    let builder = Cluster::builder(dir).servers(kind, 5);
-    let mut cluster = builder.settings(&[TICK]).settings(GROUPS).start()?;
-    lose_groups(&mut cluster)?;
-    Ok(cluster)
-}
-
 /// Kills and restarts servers of an ensemble with [`GROUPS`]. In the end, server 4 is down.
-pub(crate) fn lose_groups(cluster: &mut Cluster) -> Result<()> {
-    serve(cluster, &[0, 1, 2, 3, 4])?;
-    let weightless = cluster[2].mode();
+pub(crate) fn lose_groups(ensemble: &mut Ensemble) -> Result<()> {
+    ensemble.check_service(&[0, 1, 2, 3, 4])?;
+    let weightless = ensemble.cluster[2].mode();
     ensure!(
         weightless.as_deref() == Some("follower"),
         "a server without weight is {weightless:?}"
     );
     // A quorum: groups 1 and 3.
-    cluster[2].kill()?;
-    cluster[3].kill()?;
-    serve(cluster, &[0, 1, 4])?;
+    ensemble.cluster[2].kill()?;
+    ensemble.cluster[3].kill()?;
+    ensemble.check_service(&[0, 1, 4])?;
     // No quorum: group 3 and half of group 1.
-    cluster[0].kill()?;
-    await_no_service(cluster)?;
+    ensemble.cluster[0].kill()?;
+    await_no_service(&ensemble.cluster)?;
     // A quorum: groups 2 and 3, and half of group 1.
-    cluster[3].restart()?;
-    serve(cluster, &[1, 3, 4])?;
-    cluster[1].kill()?;
+    ensemble.cluster[3].restart()?;
+    ensemble.check_service(&[1, 3, 4])?;
+    ensemble.cluster[1].kill()?;
     // Two of the five servers are enough.
-    serve(cluster, &[3, 4])?;
+    ensemble.check_service(&[3, 4])?;
     // These three of the five servers aren't a quorum, since they're all in one group.
     for server in [0, 1, 2] {
-        cluster[server].restart()?;
+        ensemble.cluster[server].restart()?;
     }
-    serve(cluster, &[0, 1, 2, 3, 4])?;
+    ensemble.check_service(&[0, 1, 2, 3, 4])?;
     for server in [3, 4] {
-        cluster[server].kill()?;
+        ensemble.cluster[server].kill()?;
     }
-    await_no_service(cluster)?;
-    cluster[4].restart()?;
-    serve(cluster, &[0, 1, 2, 4])
+    await_no_service(&ensemble.cluster)?;
+    ensemble.cluster[4].restart()?;
+    ensemble.check_service(&[0, 1, 2, 4])
 }
 
-fn leader_serves_nobody(kind: Kind, dir: &Path) -> Result<Cluster> {
-    let mut cluster = Cluster::builder(dir).servers(kind, 3).prepare()?;
-    cluster.launch(&[TICK, "leaderServes=no"])?;
+fn leader_serves_nobody(ensemble: &mut Ensemble) -> Result<()> {
+    ensemble.cluster.launch(&["leaderServes=no"])?;
     let mut first = None;
     for _ in 0..2 {
-        let followers = await_idle_leader(&cluster, first)?;
+        let followers = await_idle_leader(&ensemble.cluster, first)?;
         let leader = (0..3)
             .find(|one| !followers.contains(one) && Some(*one) != first)
             .context("a leader")?;
+        ensemble.excused = vec![leader];
         ensure!(
-            Session::open(cluster[leader].address()).is_err(),
+            Session::open(ensemble.cluster[leader].address()).is_err(),
             "the leader gives a session"
         );
-        serve(&mut cluster, &followers)?;
+        ensemble.check_service(&followers)?;
         ensure!(
-            Session::open(cluster[leader].address()).is_err(),
+            Session::open(ensemble.cluster[leader].address()).is_err(),
             "the leader gives a session after a while"
         );
         if first.is_none() {
             // The next leader has served clients until now, and must stop.
-            cluster[leader].kill()?;
+            ensemble.cluster[leader].kill()?;
             first = Some(leader);
         }
     }
-    Ok(cluster)
+    Ok(())
 }
 
 /// Grows an ensemble from three servers to five and back while a client writes, by restarting the
 /// servers one by one with the new list.
-fn by_configurations(kind: Kind, dir: &Path) -> Result<Cluster> {
-    let builder = Cluster::builder(dir).servers(kind, 5);
-    let mut cluster = builder.settings(&[TICK, "syncLimit=8"]).prepare()?;
-    let five = cluster[0].list.clone();
-    for member in &mut cluster.members[..3] {
+fn by_configurations(ensemble: &mut Ensemble) -> Result<()> {
+    let five = ensemble.cluster[0].list.clone();
+    for member in &mut ensemble.cluster.members[..3] {
         member.list.truncate(3);
         member.launch(&[])?;
     }
-    cluster.await_ready()?;
-    let three = &cluster.addresses()[..3];
-    let change = |_: &Writers| grow_and_shrink(&mut cluster, &five);
-    Writers::run(three, &[SessionMode::ShortLived], change)?.verify(three, None)?;
-    Ok(cluster)
+    ensemble.cluster.await_ready()?;
+    ensemble.excused = vec![3, 4];
+    ensemble.under_load(&[SessionMode::ShortLived], |it, _| {
+        grow_and_shrink(&mut it.cluster, &five)
+    })
 }
 
 fn grow_and_shrink(cluster: &mut Cluster, five: &[String]) -> Result<()> {
@@ -204,10 +180,7 @@ fn grow_and_shrink(cluster: &mut Cluster, five: &[String]) -> Result<()> {
             member.server()?.await_word("peer", &voters)?;
         }
     }
-    for member in &mut cluster.members[3..] {
-        member.stop()?;
-    }
-    serve(cluster, &[0, 1, 2])
+    cluster.members[3..].iter_mut().try_for_each(Member::stop)
 }
 
 /// Waits until all running servers except the leader follow and serve. Returns these followers.
@@ -224,35 +197,8 @@ fn await_idle_leader(cluster: &Cluster, down: Option<usize>) -> Result<Vec<usize
     })
 }
 
-/// Checks that each of these servers accepts writes and has the writes of all others.
-fn serve(cluster: &mut Cluster, servers: &[usize]) -> Result<()> {
-    let round = ROUND.fetch_add(1, Ordering::SeqCst);
-    let node = |server: &usize| format!("/round-{round}-{server}");
-    for server in servers.iter().rev() {
-        let (what, node) = (
-            format!("server {} accepts writes", server + 1),
-            node(server),
-        );
-        let create = || Session::open(cluster[*server].address())?.try_create(&node, b"");
-        let error = Wait::DEFAULT.until_ok(&what, create)?.error;
-        // An earlier attempt may have succeeded without a reply.
-        ensure!(matches!(error, 0 | code::NODE_EXISTS), "{node}: {error}");
-    }
-    for server in servers {
-        // On a busy machine, a server may stop serving for a while.
-        let children = Wait::DEFAULT.until_ok(&format!("server {} serves", server + 1), || {
-            Session::open(cluster[*server].address())?.synced(|session| session.children("/"))
-        })?;
-        for node in servers.iter().map(node) {
-            let exists = children.iter().any(|name| *name == node[1..]);
-            ensure!(exists, "server {} lacks {node}", server + 1);
-        }
-    }
-    Ok(())
-}
-
 /// Waits until no server serves any more.
-fn await_no_service(cluster: &mut Cluster) -> Result<()> {
+fn await_no_service(cluster: &Cluster) -> Result<()> {
     for member in cluster.running() {
         let what = format!("server {} stops serving without a quorum", member.id);
         wait_until(&what, || Ok(member.mode().is_none()))?;

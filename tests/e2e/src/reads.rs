@@ -5,7 +5,6 @@
 //! the server that acknowledged the write. One follower has slow links, so that it's usually
 //! behind.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -14,7 +13,7 @@ use roo_testkit::cluster::Cluster;
 use roo_testkit::proxy::Proxy;
 use roo_testkit::session::Session;
 
-use crate::scenario::{in_work_dir, step};
+use crate::scenario::{Links, Scenario, step};
 
 /// Arguments of `e2e reads`.
 #[derive(Args, Debug)]
@@ -46,10 +45,11 @@ const MODES: [(&str, bool); 3] = [
 
 /// Runs the test.
 pub(crate) fn run(arguments: &ReadsArgs) -> Result<()> {
-    in_work_dir("reads", |dir| {
-        MODES.iter().try_for_each(|&(mode, must_see)| {
+    let scenario = Scenario::new().links(Links::Proxies).stopped();
+    MODES.iter().try_for_each(|&(mode, must_see)| {
+        scenario.run("reads", |it| {
             step(mode, || {
-                let stale = in_mode(mode, must_see, arguments, dir)?;
+                let stale = in_mode(&mut it.cluster, mode, must_see, arguments)?;
                 Ok(format!(
                     ", {} writes, {stale} stale reads",
                     arguments.rounds
@@ -60,9 +60,13 @@ pub(crate) fn run(arguments: &ReadsArgs) -> Result<()> {
 }
 
 /// Tests one read mode. Returns the number of stale reads.
-fn in_mode(mode: &str, must_see: bool, arguments: &ReadsArgs, dir: &Path) -> Result<u32> {
+fn in_mode(
+    cluster: &mut Cluster,
+    mode: &str,
+    must_see: bool,
+    arguments: &ReadsArgs,
+) -> Result<u32> {
     let delay = Duration::from_millis(arguments.delay);
-    let mut cluster = Cluster::builder(dir).proxies().prepare()?;
     cluster.around(0).for_each(|proxy| proxy.slow(delay));
     cluster.launch(&[mode])?;
     cluster.await_ready()?;
@@ -99,9 +103,8 @@ fn in_mode(mode: &str, must_see: bool, arguments: &ReadsArgs, dir: &Path) -> Res
         }
     }
     if !must_see {
-        stale += left_behind(&mut sessions, &cluster)?;
+        stale += left_behind(&mut sessions, cluster)?;
     }
-    cluster.check_logs()?;
     Ok(stale)
 }
 

@@ -8,16 +8,13 @@
 pub(crate) mod members;
 pub(crate) mod refusals;
 
-use std::path::Path;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
-use roo_testkit::cluster::{Cluster, Role};
+use roo_testkit::cluster::Role;
 use roo_testkit::servers::Kind;
 use roo_testkit::writers::{SessionMode, Writers};
 
-use crate::mixed::logs::{self, Faults};
-use crate::scenario::{in_work_dir, step};
+use crate::scenario::{Ensemble, Scenario, in_work_dir};
 use members::Members;
 
 /// Which servers.
@@ -68,127 +65,90 @@ const LINES: &[&str] = &[
 /// Runs the test.
 pub(crate) fn run(arguments: &ReconfigArgs) -> Result<()> {
     let kind = arguments.server.kind();
-    in_work_dir("reconfig", |dir| {
-        for round in 1..=arguments.rounds {
-            println!("round {round} against {kind:?}");
-            change_everything(kind, dir)?;
-            refusals::ask_for_all(kind, dir)?;
+    let scenario = Scenario::new().servers(kind, SERVERS).settings(LINES);
+    let scenario = scenario.stopped();
+    for round in 1..=arguments.rounds {
+        println!("round {round} against {kind:?}");
+        scenario.run("reconfig", |ensemble| {
+            let mut roles = vec![None; SERVERS];
+            roles[0] = Some(Role::Participant);
+            let members = &mut Members::new(roles);
+            members.launch(&mut ensemble.cluster, 0)?;
+            ensemble.cluster[0].await_mode("leader")?;
+            ensemble.under_load(&[SessionMode::ShortLived], |ensemble, load| {
+                grow(ensemble, members)?;
+                change_members(ensemble, members)?;
+                restart(ensemble, members, load)
+            })
+        })?;
+        in_work_dir("refusals", |dir| refusals::ask_for_all(kind, dir))?;
+    }
+    Ok(())
+}
+
+/// Grows the ensemble from one server to five.
+fn grow(ensemble: &mut Ensemble, members: &mut Members) -> Result<()> {
+    ensemble.step("growth from 1 to 2", |it| {
+        members.join(&mut it.cluster, &[1])
+    })?;
+    // With two voters, the returning server is needed for a quorum, so it must be in sync.
+    ensemble.step("a follower is removed and added again as it runs", |it| {
+        for role in [Role::Participant, Role::Observer] {
+            members.add(&it.cluster, &[1], role)?;
+            members.remove(&it.cluster, 1)?;
+            members.add(&it.cluster, &[1], Role::Participant)?;
         }
-        Ok(())
+        members.await_agreement(&it.cluster)
+    })?;
+    ensemble.step("growth to 3", |it| members.join(&mut it.cluster, &[2]))?;
+    ensemble.step("growth to 5 at once", |it| {
+        members.join(&mut it.cluster, &[3, 4])
     })
 }
 
-fn change_everything(kind: Kind, dir: &Path) -> Result<()> {
-    let mut fixture = Fixture::first(kind, dir)?;
-    let servers = fixture.cluster.addresses();
-    let writes = Writers::run(&servers, &[SessionMode::ShortLived], |_| {
-        fixture.run_scenario()
-    })?;
-    println!("{}", writes.verify(&servers, None)?);
-    logs::check_logs(&fixture.cluster, Faults::Yes).map(drop)
-}
-
-/// An ensemble that grows from one server to five.
-struct Fixture {
-    cluster: Cluster,
-    members: Members,
-}
-
-impl Fixture {
-    /// Starts with a single server.
-    fn first(kind: Kind, dir: &Path) -> Result<Self> {
-        let builder = Cluster::builder(dir).servers(kind, SERVERS);
-        let mut cluster = builder.settings(LINES).prepare()?;
-        let mut roles = vec![None; SERVERS];
-        roles[0] = Some(Role::Participant);
-        let members = Members::new(roles);
-        members.launch(&mut cluster, 0)?;
-        cluster[0].await_mode("leader")?;
-        Ok(Self { cluster, members })
+fn change_members(ensemble: &mut Ensemble, members: &mut Members) -> Result<()> {
+    for mode in ["follower", "leader"] {
+        let server = ensemble.cluster.await_mode(mode)?;
+        ensemble.step(
+            &format!("a {mode} becomes an observer, and votes again"),
+            |it| {
+                members.add(&it.cluster, &[server], Role::Observer)?;
+                members.add(&it.cluster, &[server], Role::Participant)
+            },
+        )?;
     }
-
-    fn run_scenario(&mut self) -> Result<()> {
-        self.step("growth from 1 to 2", |s| s.join(&[1]))?;
-        // With two voters, the returning server is needed for a quorum, so it must be in sync.
-        self.step("a follower is removed and added again as it runs", |s| {
-            for role in [Role::Participant, Role::Observer] {
-                s.add(1, role)?;
-                s.members.remove(&s.cluster, 1)?;
-                s.add(1, Role::Participant)?;
+    for mode in ["follower", "leader"] {
+        let server = ensemble.cluster.await_mode(mode)?;
+        ensemble.step(&format!("a {mode} is removed and comes back"), |it| {
+            members.remove(&it.cluster, server)?;
+            it.cluster[server].stop()?;
+            if !it.cluster[server].is_ours() {
+                // An Apache server doesn't start unless its own file lists it.
+                return members.join(&mut it.cluster, &[server]);
             }
-            s.members.await_agreement(&s.cluster)
+            it.cluster[server].restart()?;
+            members.add(&it.cluster, &[server], Role::Participant)
         })?;
-        self.step("growth to 3", |s| s.join(&[2]))?;
-        self.step("growth to 5 at once", |s| s.join(&[3, 4]))?;
-        for mode in ["follower", "leader"] {
-            self.step(&format!("a {mode} becomes an observer"), |s| {
-                let server = s.find(mode)?;
-                s.add(server, Role::Observer)
-            })?;
-            self.step("it votes again", |s| {
-                let server = s.find("observer")?;
-                s.add(server, Role::Participant)
-            })?;
-        }
-        for mode in ["follower", "leader"] {
-            self.step(&format!("a {mode} is removed and comes back"), |s| {
-                let server = s.find(mode)?;
-                s.remove_and_return(server)
-            })?;
-        }
-        for servers in [&[0, 2, 4][..], &[0, 1, 2, 3, 4]] {
-            self.step(&format!("a list of {} members", servers.len()), |s| {
-                s.members.replace(&s.cluster, servers, &[])
-            })?;
-        }
-        self.step("one after the other restarts", Self::restart_in_turn)?;
-        self.step("all restart at once", Self::restart_together)
     }
+    for servers in [&[0, 2, 4][..], &[0, 1, 2, 3, 4]] {
+        let what = format!("a list of {} members", servers.len());
+        ensemble.step(&what, |it| members.replace(&it.cluster, servers, &[]))?;
+    }
+    Ok(())
+}
 
-    fn step(&mut self, what: &str, change: impl FnOnce(&mut Self) -> Result<String>) -> Result<()> {
-        step(what, || change(self))
-    }
-
-    /// A server in this mode, as soon as there is one.
-    fn find(&self, mode: &str) -> Result<usize> {
-        self.cluster.await_leader()?;
-        let found = self.cluster.find(mode);
-        found.with_context(|| format!("no {mode}"))
-    }
-
-    fn join(&mut self, servers: &[usize]) -> Result<String> {
-        self.members.join(&mut self.cluster, servers)
-    }
-
-    fn add(&mut self, server: usize, role: Role) -> Result<String> {
-        self.members.add(&self.cluster, &[server], role)
-    }
-
-    /// Removes a server, restarts it, and adds it again.
-    fn remove_and_return(&mut self, server: usize) -> Result<String> {
-        self.members.remove(&self.cluster, server)?;
-        let member = &mut self.cluster[server];
-        member.stop()?;
-        if !member.is_ours() {
-            // An Apache server doesn't start unless its own file lists it.
-            return self.join(&[server]);
-        }
-        member.restart()?;
-        self.add(server, Role::Participant)
-    }
-
-    fn restart_in_turn(&mut self) -> Result<String> {
-        for server in 0..self.cluster.size() {
-            self.cluster[server].stop()?;
-            self.cluster[server].restart()?;
-            self.members.await_agreement(&self.cluster)?;
-        }
-        self.members.await_agreement(&self.cluster)
-    }
-
-    fn restart_together(&mut self) -> Result<String> {
-        self.cluster.kill_all()?;
-        self.cluster.restart_all()?;
-        self.members.await_agreement(&self.cluster)
-    }
+/// Restarts the servers with the files that they have rewritten.
+fn restart(ensemble: &mut Ensemble, members: &Members, load: &Writers) -> Result<()> {
+    ensemble.step("one after the other restarts", |it| {
+        it.restart_in_turn(load, |it, server| {
+            it.cluster[server].stop()?;
+            it.cluster[server].restart()?;
+            members.await_agreement(&it.cluster).map(drop)
+        })
+    })?;
+    ensemble.step("all restart at once", |it| {
+        it.cluster.kill_all()?;
+        it.cluster.restart_all()?;
+        members.await_agreement(&it.cluster)
+    })
 }

@@ -1,112 +1,170 @@
-//! What most scenarios need: a directory, a report of their steps, and clients that write.
+//! The scenario runner. A scenario has four parts:
+//!
+//! | part | where |
+//! |---|---|
+//! | servers | [`Scenario`] describes them, and starts them as an [`Ensemble`] |
+//! | load | [`Ensemble::under_load`] runs clients, and [`Ensemble::write_at`] makes single writes |
+//! | faults | the scenario's script causes them, or takes them from [`faults`] |
+//! | checks | [`Ensemble::verify`] follows the script in [`Scenario::run`] |
 
-use std::fs;
+mod checks;
+pub(crate) mod digests;
+mod ensemble;
+pub(crate) mod faults;
+mod ledger;
+mod logs;
+pub(crate) mod roles;
+mod steps;
+pub(crate) mod trees;
+
 use std::path::Path;
-use std::sync::Mutex;
-use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
-use roo_testkit::cluster::Cluster;
-use roo_testkit::servers::{Kind, empty_dir, root};
-use roo_testkit::wait::concurrently;
-use roo_testkit::writers::{SessionMode, Writers};
+use anyhow::{Context, Result};
+use roo_testkit::cluster::{Cluster, Role};
+use roo_testkit::random::Random;
+use roo_testkit::servers::Kind;
 
-/// The values of `--server` for scenarios that compare the two servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Servers {
-    /// Apache ZooKeeper first, then RooKeeper.
-    Both,
-    Apache,
-    Roo,
+use crate::network::Network;
+use crate::network::profile::Profile;
+
+pub(crate) use ensemble::{Ensemble, SETTLE_WAIT, USUAL_LOAD};
+pub(crate) use ledger::Ledger;
+pub(crate) use logs::Errors;
+pub(crate) use steps::{Servers, in_work_dir, in_work_dir_or_keep, run_jobs, step};
+
+/// How the servers reach each other.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Links {
+    Direct,
+    /// Through proxies, which can close or stall connections.
+    Proxies,
+    /// From hosts of their own, through a router that can drop packets, and that delays them if there is
+    /// a profile. The process must be [isolated](crate::network::isolate_process).
+    Hosts(Option<Profile>),
 }
 
-impl Servers {
-    pub(crate) const fn kinds(self) -> &'static [Kind] {
-        match self {
-            Self::Both => &[Kind::Apache, Kind::Roo],
-            Self::Apache => &[Kind::Apache],
-            Self::Roo => &[Kind::Roo],
+/// The servers of a scenario, and what they may log.
+#[derive(Clone, Debug)]
+#[must_use]
+pub(crate) struct Scenario {
+    servers: Vec<(Kind, Role)>,
+    settings: Vec<String>,
+    links: Links,
+    errors: Errors,
+    is_started: bool,
+    seed: u64,
+}
+
+impl Scenario {
+    /// Three voters of RooKeeper with direct links.
+    pub(crate) fn new() -> Self {
+        Self {
+            servers: vec![(Kind::Roo, Role::Participant); 3],
+            settings: Vec::new(),
+            links: Links::Direct,
+            errors: Errors::AfterFaults,
+            is_started: true,
+            seed: 1,
         }
     }
-}
 
-/// Runs a scenario in a new directory, which stays only if the scenario fails.
-pub(crate) fn in_work_dir(name: &str, scenario: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
-    in_work_dir_or_keep(name, false, scenario)
-}
-
-/// Like [`in_work_dir`], with the value of `--keep`.
-pub(crate) fn in_work_dir_or_keep(
-    name: &str,
-    keep: bool,
-    scenario: impl FnOnce(&Path) -> Result<()>,
-) -> Result<()> {
-    let dir = root().join(format!("target/e2e/{name}-{}", std::process::id()));
-    let hint = format!("logs and data are in {}", dir.display());
-    empty_dir(&dir)?;
-    scenario(&dir).context(hint.clone())?;
-    if keep {
-        println!("{hint}");
-        return Ok(());
+    /// Uses `count` voters of one kind.
+    pub(crate) fn servers(self, kind: Kind, count: usize) -> Self {
+        self.roles(&vec![(kind, Role::Participant); count])
     }
-    Ok(fs::remove_dir_all(&dir)?)
-}
 
-/// Runs one step and prints how long it took. `act` returns a remark for this line.
-pub(crate) fn step<R: ReportDetail>(what: &str, act: impl FnOnce() -> Result<R>) -> Result<()> {
-    let began = Instant::now();
-    let remark = act().with_context(|| what.to_owned())?.text();
-    println!("ok {what}{remark}: {} ms", began.elapsed().as_millis());
-    Ok(())
-}
-
-/// What a step adds to its line in the report: a text, or nothing.
-pub(crate) trait ReportDetail {
-    fn text(self) -> String;
-}
-
-impl ReportDetail for String {
-    fn text(self) -> String {
+    /// Uses servers of these kinds and roles.
+    pub(crate) fn roles(mut self, servers: &[(Kind, Role)]) -> Self {
+        self.servers = servers.to_vec();
         self
     }
-}
 
-impl ReportDetail for () {
-    fn text(self) -> String {
-        String::new()
+    /// Adds lines to every zoo.cfg.
+    pub(crate) fn settings(mut self, lines: &[&str]) -> Self {
+        self.settings.extend(lines.iter().map(ToString::to_string));
+        self
     }
-}
 
-/// Runs all cases, `jobs` of them at a time, and fails in the end if any of them has.
-pub(crate) fn run_jobs<T: Sync>(
-    cases: &[T],
-    jobs: usize,
-    run: impl Fn(&T) -> Result<()> + Sync,
-) -> Result<()> {
-    let (queue, failures) = (Mutex::new(cases.iter()), Mutex::new(Vec::new()));
-    concurrently(0..jobs.max(1), |_| {
-        while let Some(case) = queue.lock().ok().and_then(|mut queue| queue.next()) {
-            if let (Err(error), Ok(mut failures)) = (run(case), failures.lock()) {
-                println!("FAILED {error:#}");
-                failures.push(error.to_string());
-            }
+    pub(crate) const fn links(mut self, links: Links) -> Self {
+        self.links = links;
+        self
+    }
+
+    pub(crate) const fn allow(mut self, errors: Errors) -> Self {
+        self.errors = errors;
+        self
+    }
+
+    /// Leaves it to the script to start the servers.
+    pub(crate) const fn stopped(mut self) -> Self {
+        self.is_started = false;
+        self
+    }
+
+    /// Seeds [`Ensemble::random`].
+    pub(crate) const fn seed(mut self, seed: u64) -> Self {
+        self.seed = seed;
+        self
+    }
+
+    /// Runs a script and the checks in a new directory, which stays only after a failure.
+    pub(crate) fn run(
+        &self,
+        name: &str,
+        script: impl FnOnce(&mut Ensemble) -> Result<()>,
+    ) -> Result<()> {
+        in_work_dir(name, |dir| self.run_in(dir, script))
+    }
+
+    /// Like [`Scenario::run`], in a directory of the caller's.
+    pub(crate) fn run_in(
+        &self,
+        dir: &Path,
+        script: impl FnOnce(&mut Ensemble) -> Result<()>,
+    ) -> Result<()> {
+        let mut ensemble = self.prepare(dir)?;
+        match script(&mut ensemble) {
+            Ok(()) => ensemble.verify().map(drop),
+            // An error in a log often explains the failure.
+            Err(error) => match ensemble.check_logs() {
+                Ok(()) => Err(error),
+                Err(logged) => Err(error).context(logged),
+            },
         }
-    });
-    let failures = failures.into_inner()?;
-    let (failed, all) = (failures.len(), cases.len());
-    ensure!(failed == 0, "{failed} of {all} failed: {failures:?}");
-    Ok(())
-}
+    }
 
-/// Changes a cluster while clients write, and checks that no acknowledged write and no session is
-/// lost.
-pub(crate) fn while_writing(
-    mut cluster: Cluster,
-    change: impl FnOnce(&mut Cluster) -> Result<()>,
-) -> Result<()> {
-    let servers = cluster.addresses();
-    let modes = [SessionMode::ShortLived, SessionMode::Idle];
-    let writes = Writers::run(&servers, &modes, |_| change(&mut cluster))?;
-    println!("{}", writes.verify(&servers, None)?);
-    Ok(())
+    /// Sets the servers up in `dir/hosts`, for a caller that runs the checks itself.
+    pub(crate) fn prepare(&self, dir: &Path) -> Result<Ensemble> {
+        let settings = Vec::from_iter(self.settings.iter().map(String::as_str));
+        let builder = Cluster::builder(&dir.join("hosts")).members(&self.servers);
+        let builder = builder.settings(&settings);
+        let (cluster, network) = match self.links {
+            Links::Direct => (builder.prepare()?, None),
+            Links::Proxies => (builder.proxies().prepare()?, None),
+            Links::Hosts(_) => {
+                let network = Network::create(self.servers.len().try_into()?, dir)?;
+                (network.prepare(builder)?, Some(network))
+            }
+        };
+        let mut ensemble = Ensemble {
+            disks: vec![faults::Disk::default(); cluster.size()],
+            cluster,
+            delay: None,
+            network,
+            dir: dir.to_owned(),
+            random: Random::new(self.seed),
+            ledger: Ledger::default(),
+            excused: Vec::new(),
+            errors: self.errors,
+            keeps_processes: false,
+        };
+        if let Links::Hosts(Some(profile)) = self.links {
+            ensemble.delay_packets(profile)?;
+        }
+        if self.is_started {
+            ensemble.cluster.launch(&[])?;
+            ensemble.cluster.await_ready()?;
+        }
+        Ok(ensemble)
+    }
 }

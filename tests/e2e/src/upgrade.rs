@@ -13,9 +13,8 @@ use clap::Args;
 use roo_testkit::cluster::{Cluster, Member};
 use roo_testkit::servers::{Kind, free_port, output_of, roo_binary};
 use roo_testkit::wait::Wait;
-use roo_testkit::writers::{SessionMode, Writers};
 
-use crate::scenario::{in_work_dir, step};
+use crate::scenario::{Scenario, USUAL_LOAD, step};
 
 /// Arguments of `e2e upgrade`.
 #[derive(Args, Debug)]
@@ -36,23 +35,22 @@ pub(crate) fn run(arguments: &UpgradeArgs) -> Result<()> {
     // There are only two, so they may stay in memory.
     let [old, new] = [fs::canonicalize(&arguments.old)?, roo_binary()]
         .map(|it| &*Box::leak(it.into_boxed_path()));
-    in_work_dir("upgrade", |dir| {
-        let builder = Cluster::builder(dir).servers(Kind::OtherRoo(old), arguments.servers);
-        let (mut cluster, mut hosts) = if arguments.secure {
-            let mut cluster = builder.prepare()?;
-            let hosts = Hosts::create(&mut cluster, dir, old)?;
-            (cluster, Some(hosts))
+    let scenario = Scenario::new().servers(Kind::OtherRoo(old), arguments.servers);
+    scenario.stopped().run("upgrade", |ensemble| {
+        let mut hosts = None;
+        if arguments.secure {
+            hosts = Some(Hosts::create(&mut ensemble.cluster, &ensemble.dir, old)?);
         } else {
-            (builder.start()?, None)
-        };
-        let (servers, all) = (cluster.addresses(), Vec::from_iter(0..cluster.size()));
-        let modes = [SessionMode::ShortLived, SessionMode::Idle];
-        let writes = Writers::run(&servers, &modes, |writers| {
+            ensemble.cluster.launch(&[])?;
+            ensemble.cluster.await_ready()?;
+        }
+        ensemble.under_load(USUAL_LOAD, |ensemble, load| {
+            let all = Vec::from_iter(ensemble.servers());
             let mut replace = |servers: &[usize], program| {
-                replace_servers(&mut cluster, servers, program)?;
-                writers.await_writes()?;
+                replace_servers(&mut ensemble.cluster, servers, program)?;
+                load.await_writes()?;
                 let hosts = hosts.as_mut();
-                hosts.map_or(Ok(()), |it| it.check(&cluster, servers[0]))
+                hosts.map_or(Ok(()), |it| it.check(&ensemble.cluster, servers[0]))
             };
             for (what, program) in [("to this build", new), ("back", old)] {
                 step(what, || {
@@ -61,9 +59,7 @@ pub(crate) fn run(arguments: &UpgradeArgs) -> Result<()> {
             }
             // No server can get its keys from another one, so they must come from the old files.
             step("all at once", || replace(&all, new))
-        })?;
-        println!("{}", writes.verify(&servers, None)?);
-        Ok(())
+        })
     })
 }
 

@@ -12,14 +12,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use roo_testkit::cluster::Cluster;
 use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 use rustix::process::Signal;
 
-use super::nemesis::{FAULTS, Fault, Nemesis};
-use super::roles::RECOVERY_WAIT;
 use super::{ChaosArgs, LINES};
+use crate::scenario::faults::{FAULTS, Fault};
+use crate::scenario::roles::RECOVERY_WAIT;
+use crate::scenario::{Ensemble, Links, Scenario};
 use zones::{BUSY, RECORDS, Zones};
 
 /// The faults of [`FAULTS`] after which a quorum is left. No job may be stopped because of them.
@@ -44,7 +44,7 @@ const SHORT_TIMEOUTS: (u64, u64) = (1_000, 4_000);
 /// A fault that may stop jobs, which lasts for the given time.
 type Outage = (
     &'static str,
-    fn(&mut Nemesis, &Zones, Duration) -> Result<()>,
+    fn(&mut Ensemble, &Zones, Duration) -> Result<()>,
 );
 
 const OUTAGES: &[Outage] = &[
@@ -97,7 +97,7 @@ pub(super) fn run(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<()> {
     let faults: Vec<&Fault> = faults.collect();
     ensure!(faults.len() == ONE_SERVER.len(), "a fault was renamed");
     run.repeat(length / 3, faults, |run, &(name, inject)| {
-        run.during(name, |nemesis, _| inject(nemesis))?;
+        run.during(name, |ensemble, _| inject(ensemble))?;
         let stops = run.zones.stops()?;
         ensure!(stops.is_empty(), "{name}: {stops:?}");
         Ok(())
@@ -109,9 +109,9 @@ pub(super) fn run(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<()> {
         length * 2 / 3,
         Vec::from_iter(OUTAGES),
         |run, &(name, inject)| {
-            let time = run.nemesis.random.between(500, SHORT_TIMEOUTS.1 * 3 / 2);
-            run.during(name, |nemesis, zones| {
-                inject(nemesis, zones, Duration::from_millis(time))
+            let time = run.ensemble.random.between(500, SHORT_TIMEOUTS.1 * 3 / 2);
+            run.during(name, |ensemble, zones| {
+                inject(ensemble, zones, Duration::from_millis(time))
             })
         },
     )?;
@@ -127,7 +127,7 @@ pub(super) fn run(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<()> {
 struct Run {
     // The holders end before the servers.
     zones: Zones,
-    nemesis: Nemesis,
+    ensemble: Ensemble,
     faults: usize,
     handovers_during_faults: usize,
 }
@@ -141,17 +141,17 @@ impl Run {
     ) -> Result<Self> {
         let min = format!("minSessionTimeout={}", timeouts.0);
         let max = format!("maxSessionTimeout={}", timeouts.1);
-        let builder = Cluster::builder(dir).members(&args.servers()?);
-        let cluster = builder
+        let scenario = Scenario::new()
+            .roles(&args.servers()?)
+            .links(Links::Proxies);
+        let scenario = scenario
             .settings(LINES)
-            .settings(&[&min, &max, "initLimit=6"])
-            .proxies()
-            .start()?;
-        let mut nemesis = Nemesis::new(cluster, random.branch());
-        nemesis.await_complete()?;
+            .settings(&[&min, &max, "initLimit=6"]);
+        let mut ensemble = scenario.seed(random.between(0, u64::MAX)).prepare(dir)?;
+        ensemble.await_complete()?;
         Ok(Self {
-            zones: Zones::start(&nemesis.cluster, dir, timeouts, random.branch())?,
-            nemesis,
+            zones: Zones::start(&ensemble.cluster, dir, timeouts, random.branch())?,
+            ensemble,
             faults: 0,
             handovers_during_faults: 0,
         })
@@ -167,7 +167,7 @@ impl Run {
         let end = Instant::now() + length;
         self.await_work()?;
         while Instant::now() < end {
-            self.nemesis.random.shuffle(&mut faults);
+            self.ensemble.random.shuffle(&mut faults);
             for fault in faults.iter().take_while(|_| Instant::now() < end) {
                 inject(self, fault)?;
             }
@@ -179,21 +179,21 @@ impl Run {
     fn during(
         &mut self,
         name: &str,
-        inject: impl Fn(&mut Nemesis, &Zones) -> Result<()>,
+        inject: impl Fn(&mut Ensemble, &Zones) -> Result<()>,
     ) -> Result<()> {
         let (busy, before) = (self.zones.path(BUSY), self.check()?);
-        if !self.nemesis.random.one_in(3) {
+        if !self.ensemble.random.one_in(3) {
             fs::write(&busy, "")?;
-            self.nemesis.wait(50, 300);
+            self.ensemble.wait(50, 300);
         }
-        inject(&mut self.nemesis, &self.zones).context(name.to_owned())?;
+        inject(&mut self.ensemble, &self.zones).context(name.to_owned())?;
         let handovers = self.check().context(name.to_owned())? - before;
         println!("{name:<48} {handovers} handovers");
         self.handovers_during_faults += handovers;
         self.faults += 1;
         // The file only exists in some rounds.
         let _ = fs::remove_file(busy);
-        self.nemesis.await_complete()?;
+        self.ensemble.await_complete()?;
         self.await_work().context(name.to_owned())
     }
 

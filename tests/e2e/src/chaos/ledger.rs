@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, ensure};
-use roo_testkit::wire::Stat;
+
+use crate::scenario::trees::Tree;
 
 /// A node that is set repeatedly.
 #[derive(Debug, Default)]
@@ -212,7 +213,7 @@ impl Ledger {
     }
 
     /// Checks the final tree of one server.
-    pub(super) fn verify(&self, tree: &BTreeMap<String, Node>) -> Result<()> {
+    pub(super) fn verify(&self, tree: &Tree) -> Result<()> {
         let mut records = self.records();
         for (path, state) in &records.nodes {
             let there = tree.contains_key(path);
@@ -251,16 +252,6 @@ impl Ledger {
         }
         Ok(())
     }
-}
-
-/// A node in the final tree of a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Node {
-    pub(super) data: String,
-    pub(super) version: i32,
-    pub(super) mzxid: i64,
-    /// The whole stat, to compare servers.
-    pub(super) stat: Option<Stat>,
 }
 
 /// The value that a lock holder writes: its czxid and a unique tag.
@@ -308,6 +299,7 @@ impl Register {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::scenario::trees::Node;
 
     fn ledger(values: &[&str]) -> Ledger {
         let ledger = Ledger::default();
@@ -317,13 +309,12 @@ pub(super) mod tests {
         ledger
     }
 
-    fn found(data: &str, version: i32, mzxid: i64) -> BTreeMap<String, Node> {
-        let stat = None;
+    fn found(data: &str, version: i32, mzxid: i64) -> Tree {
         let found = Node {
             data: data.into(),
             version,
             mzxid,
-            stat,
+            ..Node::default()
         };
         BTreeMap::from([("/r".to_owned(), found)])
     }

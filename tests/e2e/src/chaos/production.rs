@@ -1,6 +1,5 @@
 //! An ensemble made by `roo init` on hosts in network namespaces, with an operator and a hostile tenant.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -9,17 +8,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roo_client::Options;
-use roo_testkit::cluster::{Cluster, Member, Role};
+use roo_testkit::cluster::{Member, Role};
 use roo_testkit::disk::with_preloading;
-use roo_testkit::random::Random;
 use roo_testkit::servers::{Kind, hosts, output_of, pause, roo_binary};
 
-use super::nemesis::{Fault, Nemesis};
-use super::roles::RECOVERY_WAIT;
 use super::soak::{Access, client_tls};
 use super::workers::Context;
 use crate::cost::program::Program;
-use crate::network::Network;
+use crate::scenario::faults::Fault;
+use crate::scenario::roles::RECOVERY_WAIT;
+use crate::scenario::{Ensemble, Links, Scenario};
 
 /// Each host has its own address, so all use the default ports.
 const SECURE_PORT: u16 = 2281;
@@ -67,45 +65,42 @@ pub(super) const ACTIONS: &[Fault] = &[
 ];
 
 /// Creates the ensemble, and the hostile tenant's subtree.
-pub(super) fn start(dir: &Path, servers: u8, random: Random) -> Result<(Nemesis, Access)> {
-    let mut nemesis = prepare(dir, servers, random)?;
-    nemesis.prepare_stalls(dir)?;
-    let access = create(&mut nemesis, dir, |member| {
+pub(super) fn start(dir: &Path, servers: u8, seed: u64) -> Result<(Ensemble, Access)> {
+    let mut ensemble = prepare(dir, servers, seed)?;
+    ensemble.prepare_stalls()?;
+    let access = create(&mut ensemble, dir, |member| {
         let plain = format!("--plain-port={}", member.address().port());
         Vec::from_iter(SETTINGS.iter().map(|it| format!("-D{it}")).chain([plain]))
     })?;
     let quota = format!("quota set {TENANT} {QUOTA}");
-    operate(&mut nemesis, &[&format!("create {TENANT}"), &quota])?;
-    Ok((nemesis, access))
+    operate(&mut ensemble, &[&format!("create {TENANT}"), &quota])?;
+    Ok((ensemble, access))
 }
 
 /// Prepares empty hosts for [`create`].
-pub(super) fn prepare(dir: &Path, servers: u8, random: Random) -> Result<Nemesis> {
-    let network = Network::create(servers, dir)?;
-    let addresses = Vec::from_iter((1..=servers).map(|id| network.address(id)));
-    let builder = Cluster::builder(&dir.join("hosts")).servers(Kind::Roo, servers.into());
-    let mut nemesis = Nemesis::new(builder.hosts(addresses).prepare()?, random);
-    let members = nemesis.cluster.members.iter_mut();
+pub(super) fn prepare(dir: &Path, servers: u8, seed: u64) -> Result<Ensemble> {
+    let scenario = Scenario::new().servers(Kind::Roo, servers.into());
+    let scenario = scenario.links(Links::Hosts(None)).seed(seed);
+    let mut ensemble = scenario.stopped().prepare(dir)?;
+    let members = ensemble.cluster.members.iter_mut();
     members.for_each(Member::use_host_layout);
-    nemesis.network = Some(network);
-    Ok(nemesis)
+    Ok(ensemble)
 }
 
 /// Runs `roo init` and `roo join` with further `arguments`. Later starts repeat these commands.
 pub(super) fn create(
-    nemesis: &mut Nemesis,
+    ensemble: &mut Ensemble,
     dir: &Path,
     arguments: impl Fn(&Member) -> Vec<String>,
 ) -> Result<Access> {
-    let network = nemesis.network.as_ref().context("no network")?;
     let mut token = dir.join("token");
-    for id in network.servers() {
+    for id in ensemble.network()?.servers() {
         if id > FIRST_TOKEN_HOSTS {
             token = dir.join(format!("token-{id}"));
             let line = format!("token create --token-file ../token-{id}");
-            Host::of(&nemesis.cluster[0]).roo(&line)?;
+            Host::of(&ensemble.cluster[0]).roo(&line)?;
         }
-        let member = &mut nemesis.cluster[usize::from(id) - 1];
+        let member = &mut ensemble.cluster[usize::from(id) - 1];
         let mut command = Command::new(OWN_SESSION);
         command.arg(with_preloading(roo_binary())?);
         command.arg(if id == 1 { "init" } else { "join" });
@@ -115,7 +110,7 @@ pub(super) fn create(
             .arg("--token-file")
             .arg(&token);
         command.arg(format!("--host={}", member.address().ip()));
-        let command = network.command_on(id, command.args(arguments(member)));
+        command.args(arguments(member));
         member.command_line = [command.get_program()]
             .into_iter()
             .chain(command.get_args())
@@ -127,8 +122,8 @@ pub(super) fn create(
             Ok(token.exists() && (id == 1 || member.output().contains("Joined as")))
         })?;
     }
-    operate(nemesis, &["cert client app"])?;
-    let mut secure = nemesis.cluster.addresses();
+    operate(ensemble, &["cert client app"])?;
+    let mut secure = ensemble.cluster.addresses();
     secure.iter_mut().for_each(|it| it.set_port(SECURE_PORT));
     let tls = client_tls(dir.join("hosts/1/ca.pem"), dir.join("hosts/client-app.pem"))?;
     let (hosts, options) = (hosts(&secure), Options::default().with_tls(tls));
@@ -139,22 +134,23 @@ pub(super) fn create(
 struct Host {
     /// The directory of `roo init`.
     dir: PathBuf,
-    /// The argument for `nsenter` that selects its network.
-    namespace: OsString,
+    /// The file of its network namespace.
+    namespace: PathBuf,
 }
 
 impl Host {
     fn of(member: &Member) -> Self {
         Self {
             dir: member.data_dir().with_file_name(""),
-            namespace: member.command_line[1].clone(),
+            namespace: member.namespace.clone().unwrap_or_default(),
         }
     }
 
     /// Runs a command there, as the operator.
     fn roo(&self, line: &str) -> Result<String> {
         let mut command = Command::new("nsenter");
-        command.arg(&self.namespace).arg(roo_binary());
+        command.arg(format!("--net={}", self.namespace.display()));
+        command.arg(roo_binary());
         if ["member", "leader", "backup save"]
             .iter()
             .any(|it| line.starts_with(it))
@@ -172,26 +168,26 @@ impl Host {
 }
 
 /// Runs commands on any host of a complete ensemble.
-fn operate(nemesis: &mut Nemesis, lines: &[&str]) -> Result<()> {
-    nemesis.await_complete()?;
-    let host = Host::of(&nemesis.cluster[nemesis.random.below(nemesis.cluster.size())]);
+fn operate(ensemble: &mut Ensemble, lines: &[&str]) -> Result<()> {
+    ensemble.await_complete()?;
+    let host = Host::of(&ensemble.cluster[ensemble.random.below(ensemble.cluster.size())]);
     lines.iter().try_for_each(|line| host.roo(line).map(drop))
 }
 
 /// Removing the server would revoke its host for good.
-fn demote_and_promote(nemesis: &mut Nemesis) -> Result<()> {
-    let followers = nemesis.await_complete()?.followers;
-    let server = nemesis.random.pick(&followers);
-    change_role(nemesis, server, Role::Observer)?;
-    nemesis.wait(0, 2_000);
-    change_role(nemesis, server, Role::Participant)
+fn demote_and_promote(ensemble: &mut Ensemble) -> Result<()> {
+    let followers = ensemble.await_complete()?.followers;
+    let server = ensemble.random.pick(&followers);
+    change_role(ensemble, server, Role::Observer)?;
+    ensemble.wait(0, 2_000);
+    change_role(ensemble, server, Role::Participant)
 }
 
 /// Reconfigures a complete ensemble, from its leader's host.
-pub(super) fn change_role(nemesis: &mut Nemesis, server: usize, role: Role) -> Result<()> {
-    let leader = nemesis.await_complete()?.leader;
-    let host = Host::of(&nemesis.cluster[leader]);
-    let member = &mut nemesis.cluster[server];
+pub(super) fn change_role(ensemble: &mut Ensemble, server: usize, role: Role) -> Result<()> {
+    let leader = ensemble.await_complete()?.leader;
+    let host = Host::of(&ensemble.cluster[leader]);
+    let member = &mut ensemble.cluster[server];
     let (id, config) = (member.id, host.roo("config")?);
     let line = config
         .lines()
@@ -202,22 +198,25 @@ pub(super) fn change_role(nemesis: &mut Nemesis, server: usize, role: Role) -> R
     host.roo(&format!("member replace {id} {line}")).map(drop)
 }
 
-fn rejoin(nemesis: &mut Nemesis) -> Result<()> {
-    nemesis.await_complete()?;
-    let server = nemesis.random.below(nemesis.cluster.size());
-    let member = &mut nemesis.cluster[server];
+fn rejoin(ensemble: &mut Ensemble) -> Result<()> {
+    ensemble.await_complete()?;
+    let server = ensemble.random.below(ensemble.cluster.size());
+    let member = &mut ensemble.cluster[server];
     member.stop()?;
     Host::of(member).roo(&format!(
         "recover {}/zoo.cfg --rejoin --accept-data-loss",
         member.id
     ))?;
     member.restart()?;
-    nemesis.await_complete().map(drop)
+    ensemble.await_complete().map(drop)
 }
 
 /// Runs random programs of the cost fuzzer in the tenant's subtree, until the run is over.
-pub(super) fn start_hostile_tenant(nemesis: &mut Nemesis, context: Arc<Context>) -> JoinHandle<()> {
-    let (host, mut random) = (Host::of(&nemesis.cluster[0]), nemesis.random.branch());
+pub(super) fn start_hostile_tenant(
+    ensemble: &mut Ensemble,
+    context: Arc<Context>,
+) -> JoinHandle<()> {
+    let (host, mut random) = (Host::of(&ensemble.cluster[0]), ensemble.random.branch());
     thread::spawn(move || {
         let mut count = 0;
         while !context.is_over() {

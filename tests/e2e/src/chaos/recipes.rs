@@ -11,7 +11,7 @@ mod ledger;
 mod programs;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,9 +22,9 @@ use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 
 use super::SHORT_PAUSE_MS;
-use super::ledger::Node;
-use super::roles::RECOVERY_TIMEOUT;
 use super::workers::Context;
+use crate::scenario::roles::RECOVERY_TIMEOUT;
+use crate::scenario::trees::Tree;
 use ledger::{Additions, FencedNode, Items, LockHistory};
 
 /// Parent of the recipes' nodes.
@@ -99,7 +99,7 @@ impl RecipeLedger {
     }
 
     /// Checks the final tree of one server.
-    pub(super) fn verify(&self, tree: &BTreeMap<String, Node>) -> Result<()> {
+    pub(super) fn verify(&self, tree: &Tree) -> Result<()> {
         let mut records = self.open();
         let number = |path: &str| -> Result<i64> {
             match tree.get(path) {

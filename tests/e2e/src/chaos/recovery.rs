@@ -17,8 +17,8 @@ use roo_testkit::wait::wait_until;
 use roo_testkit::wire;
 use roo_testkit::wire::op;
 
-use super::roles::{self, Roles};
 use super::workers::TIMEOUT_MS;
+use crate::scenario::roles::{self, Roles};
 
 /// ZooKeeper's sample configuration, but with enough time for a large snapshot.
 const LINES: &[&str] = &["initLimit=60", "syncLimit=5", "preAllocSize=65536"];

@@ -20,11 +20,11 @@ use roo_testkit::servers::{Kind, Server, fetch, free_ports, hosts, output_of, ro
 use roo_testkit::wire;
 use roo_testkit::wire::op;
 
-use super::final_checks;
-use super::nemesis::Nemesis;
-use super::roles::RECOVERY_WAIT;
 use super::workers::Context;
 use crate::certificates::Certificates;
+use crate::scenario::Ensemble;
+use crate::scenario::roles::RECOVERY_WAIT;
+use crate::scenario::trees;
 use usage::{Sample, Usage};
 use web::Collector;
 
@@ -151,11 +151,11 @@ impl Soak {
     }
 
     /// Measures what the servers of a complete ensemble use.
-    pub(super) fn measure(&mut self, nemesis: &mut Nemesis, context: &Context) -> Result<()> {
-        nemesis.await_complete()?;
-        let Nemesis {
+    pub(super) fn measure(&mut self, ensemble: &mut Ensemble, context: &Context) -> Result<()> {
+        ensemble.await_complete()?;
+        let Ensemble {
             cluster, random, ..
-        } = nemesis;
+        } = ensemble;
         for address in &self.metrics {
             let metrics = fetch(*address, "/metrics")?;
             ensure!(metrics.contains("znode_count"), "no metrics: {metrics}");
@@ -186,7 +186,7 @@ impl Soak {
     }
 
     /// Restores the backup, and checks that it has everything that was acknowledged.
-    pub(super) fn restore(&self, context: &Context, last: &str, random: &mut Random) -> Result<()> {
+    pub(super) fn restore(&self, context: &Context, last: &str) -> Result<()> {
         let backup = self.dir.join("backup");
         let show = || roo(&self.dir, &["backup", "show", text(&backup)?, last]);
         RECOVERY_WAIT
@@ -203,15 +203,8 @@ impl Soak {
         roo(&self.dir, &[&hold[..], &ids].concat())?;
         let keys = format!("encryption.keyFile={}", self.dir.join(KEYS).display());
         let server = Server::start(Kind::Roo, &restored.join("1"), &[&keys])?;
-        let tree = final_checks::read_tree(server.address, random.branch())?;
-        context
-            .ledger
-            .verify(&tree)
-            .context("the restored backup")?;
-        context
-            .recipes
-            .verify(&tree)
-            .context("the restored backup")?;
+        let tree = trees::walk(server.address)?;
+        context.verify(&tree).context("the restored backup")?;
         println!("the restored backup has all {} nodes", tree.len());
         server.stop()
     }

@@ -18,11 +18,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use roo_testkit::disk::copy_dir;
-use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 
 use super::ChaosArgs;
-use super::roles::RECOVERY_WAIT;
+use crate::scenario::roles::RECOVERY_WAIT;
 use crate::small_disk::SmallDisk;
 use answers::{Answer, State};
 use faults::{FAULTS, Truth};
@@ -52,7 +51,7 @@ pub(super) fn run(args: &ChaosArgs, seed: u64, dir: &Path) -> Result<()> {
     } else {
         Site::plain
     };
-    let site = start(&memory, args.servers.try_into()?, Random::new(seed));
+    let site = start(&memory, args.servers.try_into()?, seed);
     let outcome = site.and_then(|mut site| inject_faults(&mut site, args));
     if outcome.is_err() || args.keep {
         copy_dir(&memory, &copy)?;
@@ -66,7 +65,7 @@ fn inject_faults(site: &mut Site, args: &ChaosArgs) -> Result<()> {
     let only = args.only.as_deref().unwrap_or_default();
     let mut faults = Vec::from_iter(FAULTS.iter().filter(|it| it.0.contains(only)));
     ensure!(!faults.is_empty(), "no fault has that name");
-    site.nemesis.random.shuffle(&mut faults);
+    site.ensemble.random.shuffle(&mut faults);
     await_answers(site, &Truth::healthy()).context("a new ensemble")?;
     let (began, length) = (Instant::now(), Duration::from_secs_f64(args.minutes * 60.0));
     for (count, &&(name, inject)) in (1..).zip(faults.iter().cycle()) {
@@ -108,7 +107,7 @@ fn check_fault(site: &mut Site, truth: &Truth) -> Result<String> {
 
 /// Checks an ensemble whose faults have ended.
 fn check_health(site: &mut Site) -> Result<()> {
-    site.nemesis.await_complete()?;
+    site.ensemble.await_complete()?;
     let truth = Truth::healthy();
     let answers = await_answers(site, &truth)?;
     alerts::check(site, &truth)?;
@@ -141,8 +140,8 @@ fn await_answers(site: &mut Site, truth: &Truth) -> Result<Vec<Answer>> {
             return Ok(outcome);
         }
         truth.keep_writing(site);
-        site.nemesis.wait(0, 1_500);
-        site.nemesis.cluster.check()?;
+        site.ensemble.wait(0, 1_500);
+        site.ensemble.cluster.check()?;
         Ok(outcome.and(Err(anyhow!("they keep changing"))))
     })
 }

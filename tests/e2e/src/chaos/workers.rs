@@ -18,6 +18,7 @@ use super::ledger::{Ledger, NodeState, fenced};
 use super::recipes::{self, RecipeLedger};
 use super::soak::Access;
 use super::{ephemerals, watchers};
+use crate::scenario::trees::Tree;
 
 /// The number of nodes that several sessions set.
 pub(super) const REGISTERS: usize = 6;
@@ -67,6 +68,19 @@ pub(super) struct Context {
 }
 
 impl Context {
+    /// Checks a final tree against the replies that the workers got.
+    pub(super) fn verify(&self, tree: &Tree) -> Result<()> {
+        self.ledger.verify(tree)?;
+        self.recipes.verify(tree)?;
+        let is_ephemeral = |path: &&String| {
+            path.strip_prefix(EPHEMERAL_ROOT)
+                .is_some_and(|it| !it.is_empty())
+        };
+        let left = tree.keys().find(is_ephemeral);
+        ensure!(left.is_none(), "{left:?} has outlived its session");
+        Ok(())
+    }
+
     /// A short random pause between two steps of a worker.
     pub(super) fn random_pause(&self, random: &mut Random) {
         pause(Duration::from_millis(random.between(1, self.pause_ms)));

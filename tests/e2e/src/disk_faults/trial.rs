@@ -14,6 +14,7 @@ use roo_testkit::wait::{WAIT_TIMEOUT, Wait, wait_until};
 
 use super::cell::{Cell, Fault};
 use super::damage::{Age, InjectedFault, inject};
+use crate::scenario::Ledger;
 
 /// Long sessions don't expire meanwhile, so each log ends with an acknowledged write.
 const LINES: &[&str] = &["tickTime=500", "maxSessionTimeout=60000", "preAllocSize=64"];
@@ -28,7 +29,6 @@ const NEVER: usize = 100_000;
 
 /// So many writes fill more than a block of the log.
 const BATCH: usize = 8;
-const VALUE_SIZE: usize = 600;
 
 /// How long a server that has a reason to wait is watched, in case it serves all the same: two
 /// ticks, in which it repeats its vote several times.
@@ -81,17 +81,10 @@ enum State {
 pub(super) struct Trial {
     cell: Cell,
     cluster: Cluster,
-    /// The numbers of the nodes whose creation was acknowledged.
-    acknowledged: Vec<usize>,
-    attempted: usize,
+    ledger: Ledger,
     outcome: Outcome,
     /// What was seen, for the report.
     events: Vec<String>,
-}
-
-fn value(number: usize) -> Vec<u8> {
-    let text = format!("{number} ");
-    text.bytes().cycle().take(VALUE_SIZE).collect()
 }
 
 fn failed_attempts(member: &Member) -> usize {
@@ -108,8 +101,7 @@ impl Trial {
                 .servers(kind, 3)
                 .settings(LINES)
                 .prepare()?,
-            acknowledged: Vec::new(),
-            attempted: 0,
+            ledger: Ledger::default(),
             outcome: Outcome::Correct,
             events: Vec::new(),
         })
@@ -165,18 +157,12 @@ impl Trial {
     }
 
     fn write(&mut self, session: &mut Session, count: usize) -> Result<()> {
-        for _ in 0..count {
-            let number = self.attempted;
-            self.attempted += 1;
-            session.create(&format!("/{number}"), &value(number))?;
-            self.acknowledged.push(number);
-        }
-        Ok(())
+        (0..count).try_for_each(|_| self.ledger.write(session))
     }
 
     /// Waits until a server's log has the last write, which a quorum of others may have acknowledged.
     fn await_logged(&self, server: usize) -> Result<()> {
-        let last = value(self.attempted - 1);
+        let last = Ledger::value(self.ledger.acknowledged.last().context("no write")?);
         let has_it = |log: Vec<u8>| log.windows(last.len()).any(|bytes| bytes == last);
         wait_until("the last write is logged", || {
             let newest = files_by_zxid(self.cluster[server].data_dir(), "log")?.pop();
@@ -294,7 +280,9 @@ impl Trial {
     fn note(&mut self, when: &str, state: State) {
         let what = match state {
             State::Serves { wrong: 0 } => "serves".to_owned(),
-            State::Serves { wrong } => format!("lacks {wrong} of {}", self.acknowledged.len()),
+            State::Serves { wrong } => {
+                format!("lacks {wrong} of {}", self.ledger.acknowledged.len())
+            }
             State::Waits => "waits".to_owned(),
             State::Ended => "has ended".to_owned(),
             State::Stuck => "can't join".to_owned(),
@@ -344,16 +332,6 @@ impl Trial {
     fn count_wrong(&self, server: usize) -> Result<usize> {
         let mode = self.cluster[server].mode();
         ensure!(mode.is_some(), "it doesn't serve");
-        // A new session is a write, so the server has applied all earlier ones.
-        let mut session = self.session(server)?;
-        let names = session.children("/")?;
-        let mut wrong = 0;
-        for number in &self.acknowledged {
-            let exists = names.contains(&number.to_string());
-            if !exists || session.get(&format!("/{number}"))? != value(*number) {
-                wrong += 1;
-            }
-        }
-        Ok(wrong)
+        Ok(self.ledger.lost_at(self.cluster[server].address())?.len())
     }
 }

@@ -10,33 +10,36 @@ use anyhow::{Context, Result, ensure};
 use roo_credentials::peer_secret::Secret;
 use roo_peer::secret::{ProvenServers, SecretConfig};
 use roo_peer::{Parameters, PeerEvent, PeerEvents, PeerLinks};
-use roo_proto::ensemble::{Ensemble, parse_member};
+use roo_proto::ensemble::{Ensemble as ServerList, parse_member};
 use roo_proto::ids::{ServerId, Zxid};
 use roo_replica::peer_message::PeerMessage;
 use roo_testkit::wait::wait_until;
 use roo_zab::message::{LinkId, PeerKind, PeerState, Vote};
 use roo_zab::{Message, Notification, RecoveryStatus};
 
-use super::{Fixture, GOOD, WRONG};
+use super::{GOOD, WRONG, serve, start};
+use crate::scenario::Ensemble;
+
+/// The id that outsiders claim.
+const CLAIMED: ServerId = ServerId(3);
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef\n";
 /// Silent connections per server.
 const SILENT: usize = 500;
 
 /// Connections that send nothing must not keep the servers from electing a leader.
-pub(super) fn silent_connections(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve()?;
-    let list = fixture.list();
-    fixture.start(WRONG, WRONG, &list, &[])?;
-    fixture.await_service(WRONG)?;
-    let control = replace_leader(fixture)?;
+pub(super) fn silent_connections(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &[])?;
+    start(ensemble, WRONG, &list, &[])?;
+    ensemble.write_at(&[WRONG])?;
+    let control = replace_leader(ensemble)?;
     let mut silent = Vec::new();
-    for member in &fixture.cluster.members {
+    for member in &ensemble.cluster.members {
         for _ in 0..SILENT {
             silent.push(TcpStream::connect(member.peers())?);
         }
     }
-    let took = replace_leader(fixture)?;
+    let took = replace_leader(ensemble)?;
     let summary = format!(
         "a new leader after {took:.0?} with {} silent connections, and after {control:.0?} without",
         silent.len()
@@ -49,15 +52,15 @@ pub(super) fn silent_connections(fixture: &mut Fixture) -> Result<()> {
 }
 
 /// Kills the leader and restarts it. Returns how long the others took to elect a new one.
-fn replace_leader(fixture: &mut Fixture) -> Result<Duration> {
-    let leader = fixture.cluster.await_leader()?;
-    fixture.cluster[leader].kill()?;
+fn replace_leader(ensemble: &mut Ensemble) -> Result<Duration> {
+    let leader = ensemble.cluster.await_leader()?;
+    ensemble.cluster[leader].kill()?;
     let began = Instant::now();
-    let next = fixture.cluster.await_leader()?;
+    let next = ensemble.cluster.await_leader()?;
     let took = began.elapsed();
     ensure!(next != leader, "a dead server leads");
-    fixture.cluster[leader].restart()?;
-    fixture.cluster.await_ready()?;
+    ensemble.cluster[leader].restart()?;
+    ensemble.cluster.await_ready()?;
     Ok(took)
 }
 
@@ -87,25 +90,25 @@ impl EventLog {
 }
 
 /// A peer that claims to be server 3, with or without a shared secret.
-fn outsider(fixture: &Fixture, secret: Option<&str>) -> Result<(PeerLinks, Arc<EventLog>)> {
-    let mut members = Ensemble::default().members;
-    for (id, member) in (1..).zip(&fixture.cluster.members) {
-        let port = if id == i64::from(WRONG) {
+fn outsider(ensemble: &Ensemble, secret: Option<&str>) -> Result<(PeerLinks, Arc<EventLog>)> {
+    let mut members = ServerList::default().members;
+    for (id, member) in (1..).zip(&ensemble.cluster.members) {
+        let port = if id == CLAIMED.0 {
             1
         } else {
             member.peers().port()
         };
         members.insert(ServerId(id), parse_member(&format!("127.0.0.1:{port}"))?);
     }
-    if let Some(own) = members.get_mut(&ServerId(WRONG.into())) {
+    if let Some(own) = members.get_mut(&CLAIMED) {
         // Let the system choose a port.
         own.addresses[0].peer_port = 0;
     }
-    let ensemble = Ensemble {
+    let list = ServerList {
         members,
-        ..Ensemble::default()
+        ..ServerList::default()
     };
-    let mut parameters = Parameters::with_defaults(ServerId(WRONG.into()));
+    let mut parameters = Parameters::with_defaults(CLAIMED);
     parameters.shared_secret = match secret {
         Some(text) => Some(SecretConfig {
             secret: Secret::parse(text)?,
@@ -116,12 +119,12 @@ fn outsider(fixture: &Fixture, secret: Option<&str>) -> Result<(PeerLinks, Arc<E
     };
     let log = Arc::new(EventLog::default());
     let events: Arc<dyn PeerEvents> = Arc::<EventLog>::clone(&log);
-    Ok((PeerLinks::start(parameters, &ensemble, None, events)?, log))
+    Ok((PeerLinks::start(parameters, &list, None, events)?, log))
 }
 
 /// The names of a server's files, and its accepted epoch. The outsider must not change them.
-fn files(fixture: &mut Fixture, id: u16) -> Result<(BTreeSet<String>, String)> {
-    let member = fixture.member(id);
+fn files(ensemble: &Ensemble, server: usize) -> Result<(BTreeSet<String>, String)> {
+    let member = &ensemble.cluster[server];
     let epoch = fs::read_to_string(member.data_dir().join("version-2/acceptedEpoch"))?;
     let dir = member.config_file();
     let dir = dir.parent().context("a directory")?;
@@ -131,35 +134,34 @@ fn files(fixture: &mut Fixture, id: u16) -> Result<(BTreeSet<String>, String)> {
 
 /// With a shared secret, the servers must reject peers without it, even if the server that such a
 /// peer claims to be is down.
-pub(super) fn outsider_with_a_secret(fixture: &mut Fixture) -> Result<()> {
-    for id in 1..=WRONG {
-        let dir = fixture.member(id).data_dir().to_owned();
+pub(super) fn outsider_with_a_secret(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    for server in ensemble.servers() {
+        let dir = ensemble.cluster[server].data_dir().to_owned();
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("roo.secret"), SECRET)?;
         // Without this file, the server would take the existing directory for one that has lost its
         // data.
         fs::write(dir.join("initialize"), "")?;
     }
-    fixture.serve()?;
-    let list = fixture.list();
-    fixture.start(WRONG, WRONG, &list, &[])?;
-    fixture.await_service(WRONG)?;
-    for id in GOOD {
-        fixture.await_log(id, &["no server is accepted without it"])?;
+    serve(ensemble, list, &[])?;
+    start(ensemble, WRONG, &list, &[])?;
+    ensemble.write_at(&[WRONG])?;
+    for server in GOOD {
+        ensemble.await_log(server, &["no server is accepted without it"])?;
     }
-    fixture.member(WRONG).kill()?;
-    let before = (files(fixture, 1)?, files(fixture, 2)?);
+    ensemble.cluster[WRONG].kill()?;
+    let before = (files(ensemble, 0)?, files(ensemble, 1)?);
     let other = SECRET.replace('0', "1");
     for (secret, message) in [
         (None, "does not have the ensemble's shared secret"),
         (Some(other.as_str()), "has a different shared secret"),
     ] {
-        let (links, log) = outsider(fixture, secret)?;
+        let (links, log) = outsider(ensemble, secret)?;
         for (link, id) in [(LinkId(2), 1), (LinkId(4), 2)] {
             links.open(link, ServerId(id));
             log.await_close(link)?;
         }
-        fixture.await_log(1, &[message])?;
+        ensemble.await_log(0, &[message])?;
         let got_in = |event: &PeerEvent| {
             matches!(
                 event,
@@ -173,22 +175,22 @@ pub(super) fn outsider_with_a_secret(fixture: &mut Fixture) -> Result<()> {
         links.shutdown();
     }
     ensure!(
-        before == (files(fixture, 1)?, files(fixture, 2)?),
+        before == (files(ensemble, 0)?, files(ensemble, 1)?),
         "something was written"
     );
     // The real server must still be accepted, also after another server has restarted.
-    fixture.cluster[0].stop()?;
-    fixture.cluster[0].restart()?;
-    fixture.cluster[2].restart()?;
-    fixture.cluster.await_ready()
+    ensemble.cluster[0].stop()?;
+    ensemble.cluster[0].restart()?;
+    ensemble.cluster[2].restart()?;
+    ensemble.cluster.await_ready()
 }
 
 /// Without a shared secret, an outsider can impersonate a server that is down. Its messages must
 /// not make the leader fail, nor leave files that prevent a server from starting.
-pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
-    fixture.serve_with(&fixture.list(), &["reconfigEnabled=true"])?;
-    let before = (files(fixture, 1)?, files(fixture, 2)?);
-    let (links, log) = outsider(fixture, None)?;
+pub(super) fn outsider_without_a_secret(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
+    serve(ensemble, list, &["reconfigEnabled=true"])?;
+    let before = (files(ensemble, 0)?, files(ensemble, 1)?);
+    let (links, log) = outsider(ensemble, None)?;
     for (link, accepted_epoch) in [(2, 9), (4, u32::MAX), (6, i32::MAX.unsigned_abs())] {
         let link = LinkId(link);
         links.open(link, ServerId(2));
@@ -205,18 +207,18 @@ pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
         links.send(link, PeerMessage::Zab(message));
         log.await_close(link)?;
     }
-    for id in GOOD {
-        let empty = Ensemble {
+    for server in GOOD {
+        let empty = ServerList {
             version: i64::MAX,
-            ..Ensemble::default()
+            ..ServerList::default()
         };
         let vote = Vote {
             peer_epoch: 1,
             zxid: Zxid(1),
-            leader: ServerId(WRONG.into()),
+            leader: CLAIMED,
         };
         links.notify(
-            ServerId(id.into()),
+            ServerId(ensemble.cluster[server].id.into()),
             Notification {
                 vote,
                 round: 1,
@@ -227,15 +229,15 @@ pub(super) fn outsider_without_a_secret(fixture: &mut Fixture) -> Result<()> {
                 report: None,
             },
         );
-        fixture.await_log(id, &["an invalid ensemble"])?;
+        ensemble.await_log(server, &["an invalid ensemble"])?;
     }
     links.shutdown();
-    let after = (files(fixture, 1)?, files(fixture, 2)?);
+    let after = (files(ensemble, 0)?, files(ensemble, 1)?);
     ensure!(before == after, "{before:?} became {after:?}");
-    for id in GOOD {
-        let member = fixture.member(id);
+    for server in GOOD {
+        let member = &mut ensemble.cluster[server];
         member.stop()?;
         member.restart()?;
     }
-    fixture.cluster.await_ready()
+    ensemble.cluster.await_ready()
 }

@@ -5,14 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use roo_testkit::cluster::{Cluster, Role};
+use roo_testkit::cluster::Role;
 use roo_testkit::kdc::{Kdc, REALM};
 use roo_testkit::servers::Kind;
-use roo_testkit::session::Session;
 use roo_testkit::wait::await_true;
 
 use super::section;
-use crate::mixed::logs::{self, Faults};
+use crate::scenario::{Ensemble, Scenario};
 
 const LINES: &[&str] = &[
     "quorum.auth.enableSasl=true",
@@ -31,51 +30,47 @@ const STRANGERS: [(&str, &str); 3] = [
     ("hdfs/127.0.0.3", "the same service and realm"),
 ];
 
-pub(super) fn run(directory: &Path) -> Result<()> {
-    let mut ours = Fixture::new(&directory.join("ours"), [Kind::Roo; 3])?;
-    ours.strangers_are_refused()?;
-    ours.elections_need_no_kdc()?;
-    ours.a_server_gets_a_new_key()?;
-    ours.tickets_are_renewed()?;
-    drop(ours);
-    let kinds = [Kind::Roo, Kind::Apache, Kind::Roo];
-    let mut mixed = Fixture::new(&directory.join("mixed"), kinds)?;
-    mixed.either_kind_leads()?;
-    mixed.a_stranger_with_apaches_server_is_refused()
+pub(super) fn run() -> Result<()> {
+    let scenario = Scenario::new().settings(LINES).stopped();
+    scenario.run("kerberos-servers", |ensemble| {
+        let mut realm = Realm::new(ensemble)?;
+        realm.strangers_are_refused()?;
+        realm.elections_need_no_kdc()?;
+        realm.a_server_gets_a_new_key()?;
+        realm.tickets_are_renewed()
+    })?;
+    let kinds = [Kind::Roo, Kind::Apache, Kind::Roo].map(|kind| (kind, Role::Participant));
+    scenario.roles(&kinds).run("kerberos-mixed", |ensemble| {
+        let mut realm = Realm::new(ensemble)?;
+        realm.either_kind_leads()?;
+        realm.a_stranger_with_apaches_server_is_refused()
+    })
 }
 
-/// A KDC and three servers, which are identified by their index.
-struct Fixture {
-    cluster: Cluster,
+/// A KDC and three servers.
+struct Realm<'e> {
+    ensemble: &'e mut Ensemble,
     kdc: Kdc,
-    directory: PathBuf,
     keytabs: Vec<PathBuf>,
-    writes: usize,
 }
 
 fn principal(server: usize) -> String {
     format!("zookeeper/127.0.0.{}@{REALM}", server + 1)
 }
 
-impl Fixture {
-    fn new(directory: &Path, kinds: [Kind; 3]) -> Result<Self> {
-        let builder = Cluster::builder(directory).settings(LINES);
-        let mut cluster = builder
-            .members(&kinds.map(|kind| (kind, Role::Participant)))
-            .prepare()?;
-        for member in &mut cluster.members {
+impl<'e> Realm<'e> {
+    fn new(ensemble: &'e mut Ensemble) -> Result<Self> {
+        for member in &mut ensemble.cluster.members {
             for (id, line) in (1..).zip(&mut member.list) {
                 *line = line.replace("127.0.0.1", &format!("127.0.0.{id}"));
             }
         }
-        let kdc = Kdc::start(&directory.join("kdc"))?;
+        let kdc = Kdc::start(&ensemble.dir.join("kdc"))?;
         let keytab = |server| kdc.keytab(&format!("{server}.keytab"), &[&principal(server)]);
         Ok(Self {
-            keytabs: (0..kinds.len()).map(keytab).collect::<Result<_>>()?,
-            cluster,
+            keytabs: ensemble.servers().map(keytab).collect::<Result<_>>()?,
+            ensemble,
             kdc,
-            directory: directory.to_owned(),
-            writes: 0,
         })
     }
 
@@ -92,10 +87,10 @@ impl Fixture {
     }
 
     fn launch_as(&mut self, server: usize, name: &str, keytab: &Path) -> Result<()> {
-        let jaas = self.directory.join(format!("{server}.jaas"));
+        let jaas = self.ensemble.dir.join(format!("{server}.jaas"));
         let sections = ["QuorumServer", "QuorumLearner"].map(|it| section(it, name, keytab));
         fs::write(&jaas, sections.concat())?;
-        self.cluster[server].launch(&[
+        self.ensemble.cluster[server].launch(&[
             &format!("java.security.auth.login.config={}", jaas.display()),
             &format!("java.security.krb5.conf={}", self.kdc.krb5_conf().display()),
         ])
@@ -103,27 +98,12 @@ impl Fixture {
 
     /// Waits until all running servers serve, and writes through each of them.
     fn write(&mut self) -> Result<()> {
-        self.cluster.await_ready()?;
-        for member in self.cluster.running() {
-            self.writes += 1;
-            let mut session = Session::open_soon(member.address())?;
-            session.create(&format!("/{}", self.writes), b"")?;
-            // One of them is /zookeeper.
-            let found = session.children("/")?.len() - 1;
-            ensure!(found == self.writes, "{found} of {} nodes", self.writes);
-            session.close()?;
-        }
-        Ok(())
-    }
-
-    fn await_line(&mut self, server: usize, texts: &[&str]) -> Result<()> {
-        let server = self.cluster[server].server()?;
-        server.await_line(texts).map(drop)
+        self.ensemble.check_service(&self.ensemble.members())
     }
 
     /// Waits until a server's audit log has this many lines about its own login.
     fn await_audit(&self, server: usize, operation: &str, result: &str, count: usize) {
-        let file = self.cluster[server].data_dir().join("audit.log");
+        let file = self.ensemble.cluster[server].data_dir().join("audit.log");
         let user = principal(server);
         let line = format!("user={user}\toperation={operation}\tresult={result}");
         let found = || fs::read_to_string(&file).unwrap_or_default();
@@ -137,13 +117,15 @@ impl Fixture {
             self.launch(1)?;
             self.launch_stranger(2, name)?;
             for server in [0, 1] {
-                self.await_line(server, &["is refused: it has logged in as", name, reason])?;
+                self.ensemble
+                    .await_log(server, &["is refused: it has logged in as", name, reason])?;
             }
-            self.await_line(2, &["refuses the login of this server"])?;
-            self.cluster.await_leader()?;
-            let mode = self.cluster[2].mode();
+            self.ensemble
+                .await_log(2, &["refuses the login of this server"])?;
+            self.ensemble.cluster.await_leader()?;
+            let mode = self.ensemble.cluster[2].mode();
             ensure!(mode.is_none(), "{name} serves as {mode:?}");
-            self.cluster.kill_all()?;
+            self.ensemble.cluster.kill_all()?;
         }
         println!("strangers with valid tickets are refused");
         Ok(())
@@ -151,7 +133,7 @@ impl Fixture {
 
     fn elections_need_no_kdc(&mut self) -> Result<()> {
         for server in 0..3 {
-            let data = self.cluster[server].data_dir();
+            let data = self.ensemble.cluster[server].data_dir();
             fs::remove_dir_all(data)?;
             self.launch(server)?;
         }
@@ -160,14 +142,14 @@ impl Fixture {
             self.await_audit(server, "login", "success", 2);
         }
         self.kdc.kill()?;
-        let leader = self.cluster.await_leader()?;
-        self.cluster[leader].stop()?;
+        let leader = self.ensemble.cluster.await_leader()?;
+        self.ensemble.cluster[leader].stop()?;
         self.await_audit(leader, "logout", "success", 1);
-        self.cluster.await_leader()?;
+        self.ensemble.cluster.await_leader()?;
         self.write()?;
         self.launch(leader)?;
         let texts = ["without a Kerberos ticket", "no KDC of the realm"];
-        self.await_line(leader, &texts)?;
+        self.ensemble.await_log(leader, &texts)?;
         self.await_audit(leader, "login", "failure", 1);
         self.kdc.restart()?;
         self.write()?;
@@ -179,9 +161,9 @@ impl Fixture {
 
     /// The leader's tickets for the server are worthless afterwards, because the old key is gone.
     fn a_server_gets_a_new_key(&mut self) -> Result<()> {
-        let leader = self.cluster.await_leader()?;
+        let leader = self.ensemble.cluster.await_leader()?;
         let server = (leader + 1) % 3;
-        self.cluster[server].kill()?;
+        self.ensemble.cluster[server].kill()?;
         let (keytab, name) = (&self.keytabs[server], principal(server));
         fs::remove_file(keytab)?;
         let command = format!("ktadd -k {} {name}\n", keytab.display());
@@ -194,9 +176,9 @@ impl Fixture {
     }
 
     fn tickets_are_renewed(&mut self) -> Result<()> {
-        let server = (self.cluster.await_leader()? + 1) % 3;
-        self.cluster[server].kill()?;
-        fs::remove_file(self.cluster[server].data_dir().join("audit.log"))?;
+        let server = (self.ensemble.cluster.await_leader()? + 1) % 3;
+        self.ensemble.cluster[server].kill()?;
+        fs::remove_file(self.ensemble.cluster[server].data_dir().join("audit.log"))?;
         let command = format!("modprinc -maxlife \"3 seconds\" {}\n", principal(server));
         self.kdc.admin(&command)?;
         self.launch(server)?;
@@ -204,36 +186,45 @@ impl Fixture {
         self.await_audit(server, "ticketRenewal", "success", 4);
         self.kdc.kill()?;
         self.await_audit(server, "ticketRenewal", "failure", 1);
-        self.await_line(server, &["cannot renew the Kerberos ticket"])?;
+        self.ensemble
+            .await_log(server, &["cannot renew the Kerberos ticket"])?;
+        // Without the KDC, it can't rejoin once its ticket has expired.
+        self.ensemble.excused = vec![server];
         println!("tickets are renewed");
-        self.cluster.check_logs()
+        Ok(())
     }
 
     fn either_kind_leads(&mut self) -> Result<()> {
         // Of two servers with the same data, the one with the larger id wins.
         self.launch(0)?;
         self.launch(1)?;
-        self.cluster[1].await_mode("leader")?;
+        self.ensemble.cluster[1].await_mode("leader")?;
         self.launch(2)?;
         self.write()?;
-        self.cluster[1].kill()?;
-        self.cluster.await_leader()?;
-        self.cluster[1].restart()?;
-        self.cluster[1].await_mode("follower")?;
+        self.ensemble.cluster[1].kill()?;
+        self.ensemble.cluster.await_leader()?;
+        self.ensemble.cluster[1].restart()?;
+        self.ensemble.cluster[1].await_mode("follower")?;
         self.write()?;
         println!("Apache's server and ours log in to each other, with either one as the leader");
-        logs::check_logs(&self.cluster, Faults::Yes).map(drop)
+        // The next launch empties the log of Apache's server.
+        self.ensemble.check_logs()
     }
 
     fn a_stranger_with_apaches_server_is_refused(&mut self) -> Result<()> {
         let [_, (name, reason), _] = STRANGERS;
-        self.cluster[1].kill()?;
+        self.ensemble.cluster[1].kill()?;
         self.launch_stranger(1, name)?;
         for server in [0, 2] {
-            self.await_line(server, &["is refused: it has logged in as", name, reason])?;
+            self.ensemble
+                .await_log(server, &["is refused: it has logged in as", name, reason])?;
         }
-        let mode = self.cluster[1].mode();
+        let mode = self.ensemble.cluster[1].mode();
         ensure!(mode.is_none(), "{name} serves as {mode:?}");
+        // Its log is full of failed logins.
+        self.ensemble.cluster[1].kill()?;
+        self.launch(1)?;
+        self.write()?;
         println!("a stranger that runs Apache's server is refused");
         Ok(())
     }

@@ -4,22 +4,20 @@ use anyhow::Result;
 use roo_testkit::wire::code::{NO_AUTH, OK};
 use roo_testkit::wire::{self, Encoder, op};
 
-use super::fixture::Fixture;
-
-/// Name and password of the user.
-pub(super) const USER: &str = "e2e:secret";
+use crate::scenario::Ensemble;
+use crate::scenario::trees::USER;
 
 /// Creates a node that only [`USER`] may use through one server, and checks each server's answers
 /// to the user and to others.
-pub(super) fn check(fixture: &Fixture, through: usize, path: &str) -> Result<()> {
-    let mut user = fixture.open(through)?;
+pub(super) fn check(ensemble: &Ensemble, through: usize, path: &str) -> Result<()> {
+    let mut user = ensemble.open(through)?;
     user.auth("digest", USER)?;
     let acl = |out: Encoder| out.int(1).int(31).text("auth").text("");
     let create = acl(Encoder::new().text(path).text("for one user")).int(0);
     user.expect("create", op::CREATE, &create.0, OK)?;
     user.close()?;
-    fixture.await_node(path, true)?;
-    for server in fixture.servers() {
+    ensemble.await_node(path, true)?;
+    for server in ensemble.servers() {
         let child = format!("{path}/{server}");
         let requests = [
             ("getData", op::GET_DATA, wire::read(path)),
@@ -32,9 +30,9 @@ pub(super) fn check(fixture: &Fixture, through: usize, path: &str) -> Result<()>
                 acl(Encoder::new().text(path)).int(-1).0,
             ),
         ];
-        let mut stranger = fixture.open(server)?;
+        let mut stranger = ensemble.open(server)?;
         stranger.auth("digest", "stranger:secret")?;
-        let mut user = fixture.open(server)?;
+        let mut user = ensemble.open(server)?;
         user.auth("digest", USER)?;
         for (what, op, body) in &requests {
             // A child that doesn't exist has no parent that forbids anything.

@@ -7,41 +7,40 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use roo_testkit::disk::files_by_zxid;
 use roo_testkit::wire::{self, Client, ConnectRequest, op};
-use roo_testkit::writers::{OUTAGE_WAIT, SessionMode, Writers};
+use roo_testkit::writers::SessionMode;
 
-use super::fixture::{Fixture, SETTLE_WAIT};
+use super::LOAD;
 use super::{identities, operations};
+use crate::scenario::{Ensemble, SETTLE_WAIT};
 
 /// Writes that a server misses: some, and more than a leader keeps in memory.
 const MISSED: &[(&str, i32)] = &[("a few writes", 5), ("many writes", 700)];
 
 const REGISTER: &str = "/register";
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    let servers = fixture.cluster.addresses();
-    let idle = Writers::run(&servers, &[SessionMode::Idle], |_| join_all(fixture))?;
-    idle.verify(&servers, Some(OUTAGE_WAIT)).map(drop)
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    ensemble.under_load(&[SessionMode::Idle], |ensemble, _| join_all(ensemble))
 }
 
-fn join_all(fixture: &mut Fixture) -> Result<()> {
-    operations::write_everything(fixture, 0, "/data")?;
-    identities::check(fixture, 0, "/data/protected")?;
-    let mut session = fixture.open(0)?;
+fn join_all(ensemble: &mut Ensemble) -> Result<()> {
+    operations::write_everything(ensemble, 0, "/data")?;
+    identities::check(ensemble, 0, "/data/protected")?;
+    let mut session = ensemble.open(0)?;
     session.create(REGISTER, b"")?;
     session.close()?;
     // First, since nobody else may write meanwhile: a leader of a newer epoch sends a snapshot.
-    for server in fixture.candidates() {
+    for server in ensemble.candidates() {
         let what = format!(
             "{} has led and has one write too many",
-            fixture.name(server)
+            ensemble.name(server)
         );
-        fixture.step(&what, |fixture| drop_write(fixture, server))?;
+        ensemble.step(&what, |ensemble| drop_write(ensemble, server))?;
     }
-    fixture.under_load(|fixture, _| {
-        for leader in fixture.candidates() {
-            fixture.lead(leader)?;
-            for learner in fixture.learners(leader) {
-                join(fixture, leader, learner)?;
+    ensemble.under_load(LOAD, |ensemble, _| {
+        for leader in ensemble.candidates() {
+            ensemble.lead(leader)?;
+            for learner in ensemble.learners(leader) {
+                join(ensemble, leader, learner)?;
             }
         }
         Ok(())
@@ -49,38 +48,38 @@ fn join_all(fixture: &mut Fixture) -> Result<()> {
 }
 
 /// Lets a server leave and join again.
-fn join(fixture: &mut Fixture, leader: usize, learner: usize) -> Result<()> {
-    let names = format!("{} joins {}", fixture.name(learner), fixture.name(leader));
+fn join(ensemble: &mut Ensemble, leader: usize, learner: usize) -> Result<()> {
+    let names = format!("{} joins {}", ensemble.name(learner), ensemble.name(leader));
     for (what, missed) in MISSED {
-        fixture.step(&format!("{names} after {what}"), |fixture| {
-            fixture.cluster[learner].kill()?;
-            write(fixture, leader, *missed)?;
-            rejoin(fixture, learner)
+        ensemble.step(&format!("{names} after {what}"), |ensemble| {
+            ensemble.cluster[learner].kill()?;
+            write(ensemble, leader, *missed)?;
+            rejoin(ensemble, learner)
         })?;
     }
-    fixture.step(&format!("{names} without data"), |fixture| {
-        fixture.cluster[learner].kill()?;
-        fixture.cluster[learner].wipe()?;
-        rejoin(fixture, learner)
+    ensemble.step(&format!("{names} without data"), |ensemble| {
+        ensemble.cluster[learner].kill()?;
+        ensemble.cluster[learner].wipe()?;
+        rejoin(ensemble, learner)
     })
 }
 
 /// Starts a server and waits until it follows. Returns how it has caught up.
-fn rejoin(fixture: &mut Fixture, learner: usize) -> Result<String> {
-    let leader = fixture.settle()?;
-    let count = |fixture: &Fixture, what: &str| {
-        let figure = fixture.cluster[leader].metric(what);
+fn rejoin(ensemble: &mut Ensemble, learner: usize) -> Result<String> {
+    let leader = ensemble.settle()?;
+    let count = |ensemble: &Ensemble, what: &str| {
+        let figure = ensemble.cluster[leader].metric(what);
         figure.and_then(|count| count.parse::<u64>().ok())
     };
-    let counts = |fixture: &Fixture| {
+    let counts = |ensemble: &Ensemble| {
         let [diffs, snapshots] =
-            ["zk_diff_count", "zk_snap_count"].map(|what| count(fixture, what));
+            ["zk_diff_count", "zk_snap_count"].map(|what| count(ensemble, what));
         (diffs, snapshots)
     };
-    let (diffs, snapshots) = counts(fixture);
-    fixture.cluster[learner].restart()?;
-    let same = fixture.settle()? == leader;
-    let now = counts(fixture);
+    let (diffs, snapshots) = counts(ensemble);
+    ensemble.cluster[learner].restart()?;
+    let same = ensemble.settle()? == leader;
+    let now = counts(ensemble);
     Ok(match now {
         _ if !same => ", another server leads".to_owned(),
         (_, now) if now > snapshots => ", by a snapshot".to_owned(),
@@ -90,10 +89,10 @@ fn rejoin(fixture: &mut Fixture, learner: usize) -> Result<String> {
 }
 
 /// Sends many writes at once.
-fn write(fixture: &Fixture, server: usize, count: i32) -> Result<()> {
-    fixture.open(server)?.close()?;
+fn write(ensemble: &Ensemble, server: usize, count: i32) -> Result<()> {
+    ensemble.open(server)?.close()?;
     let mut client = Client::connect(
-        fixture.cluster[server].address(),
+        ensemble.cluster[server].address(),
         &ConnectRequest::default(),
     )?;
     for xid in 1..=count {
@@ -107,27 +106,27 @@ fn write(fixture: &Fixture, server: usize, count: i32) -> Result<()> {
 
 /// The leader logs a transaction that no other server gets, and fails. When it comes back, it must
 /// forget the transaction.
-fn drop_write(fixture: &mut Fixture, old: usize) -> Result<String> {
-    fixture.lead(old)?;
+fn drop_write(ensemble: &mut Ensemble, old: usize) -> Result<String> {
+    ensemble.lead(old)?;
     let name = format!("only-on-{old}");
     let path = format!("/{name}");
-    let mut session = fixture.open(old)?;
-    let others: Vec<usize> = fixture.servers().filter(|server| *server != old).collect();
+    let mut session = ensemble.open(old)?;
+    let others: Vec<usize> = ensemble.servers().filter(|server| *server != old).collect();
     for server in &others {
-        fixture.cluster[*server].freeze()?;
+        ensemble.cluster[*server].freeze()?;
     }
     session.send(1, op::CREATE, &wire::create(&path, b"", 0))?;
-    await_logged(fixture.cluster[old].data_dir(), &name)?;
+    await_logged(ensemble.cluster[old].data_dir(), &name)?;
     // A frozen server has not read the proposal, and never will.
-    fixture.cluster.kill_all()?;
+    ensemble.cluster.kill_all()?;
     for server in others {
-        fixture.cluster[server].restart()?;
+        ensemble.cluster[server].restart()?;
     }
-    fixture.settle()?;
-    let how = rejoin(fixture, old)?;
-    session.resume(fixture.cluster[old].address())?;
+    ensemble.settle()?;
+    let how = rejoin(ensemble, old)?;
+    session.resume(ensemble.cluster[old].address())?;
     session.close()?;
-    fixture.await_node(&path, false)?;
+    ensemble.await_node(&path, false)?;
     Ok(how)
 }
 

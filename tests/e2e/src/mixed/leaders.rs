@@ -3,7 +3,8 @@
 use anyhow::Result;
 use roo_testkit::writers::Writers;
 
-use super::fixture::Fixture;
+use super::LOAD;
+use crate::scenario::Ensemble;
 
 #[derive(Clone, Copy)]
 enum End {
@@ -18,11 +19,11 @@ const ENDS: &[(&str, End)] = &[
     ("hangs", End::Frozen),
 ];
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    fixture.under_load(|fixture, load| {
-        for leader in fixture.candidates() {
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    ensemble.under_load(LOAD, |ensemble, load| {
+        for leader in ensemble.candidates() {
             for (what, end) in ENDS {
-                lose(fixture, load, leader, what, *end)?;
+                lose(ensemble, load, leader, what, *end)?;
             }
         }
         Ok(())
@@ -30,27 +31,33 @@ pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
 }
 
 /// Lets the leader fail and come back.
-fn lose(fixture: &mut Fixture, load: &Writers, leader: usize, what: &str, end: End) -> Result<()> {
-    let what = format!("{} leads and {what}", fixture.name(leader));
-    fixture.step(&what, |fixture| {
-        fixture.lead(leader)?;
+fn lose(
+    ensemble: &mut Ensemble,
+    load: &Writers,
+    leader: usize,
+    what: &str,
+    end: End,
+) -> Result<()> {
+    let what = format!("{} leads and {what}", ensemble.name(leader));
+    ensemble.step(&what, |ensemble| {
+        ensemble.lead(leader)?;
         load.await_writes()?;
-        let member = &mut fixture.cluster[leader];
+        let member = &mut ensemble.cluster[leader];
         match end {
             End::Killed => member.kill()?,
             End::Stopped => member.stop()?,
             End::Frozen => member.freeze()?,
         }
         let pause = load.await_writes()?.as_millis();
-        let member = &mut fixture.cluster[leader];
+        let member = &mut ensemble.cluster[leader];
         match end {
             End::Killed | End::Stopped => member.restart()?,
             End::Frozen => member.thaw()?,
         }
-        let next = fixture.settle()?;
+        let next = ensemble.settle()?;
         Ok(format!(
             ", writes go on after {pause} ms, {} leads next",
-            fixture.name(next)
+            ensemble.name(next)
         ))
     })
 }

@@ -10,8 +10,9 @@ use roo_testkit::servers::{Kind, Server, free_port, roo_binary};
 use roo_testkit::session::Session;
 use roo_testkit::writers::OUTAGE_WAIT;
 
-use super::fixture::Fixture;
-use crate::digests;
+use super::LOAD;
+use crate::scenario::Ensemble;
+use crate::scenario::digests;
 
 /// Counts the writes through the observer.
 const COUNTER: &str = "/counter";
@@ -23,64 +24,64 @@ struct Observer {
     server: Server,
 }
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    if !has_apache(fixture) {
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    if !has_apache(ensemble) {
         println!("skipped: an unlisted observer needs a member that runs Apache ZooKeeper");
         return Ok(());
     }
-    let mut observer = Observer::start(fixture)?;
+    let mut observer = Observer::start(ensemble)?;
     println!("ok {}", observer.introduction()?);
     let mut session = observer.open()?;
     session.create(COUNTER, b"0")?;
     session.close()?;
     let mut count = 0;
-    fixture.under_load(|fixture, load| {
-        for leader in fixture.candidates() {
-            let what = format!("{} leads and is killed", fixture.name(leader));
-            fixture.step(&what, |fixture| {
-                fixture.lead(leader)?;
-                observer.write(fixture, &mut count)?;
-                fixture.cluster[leader].kill()?;
+    ensemble.under_load(LOAD, |ensemble, load| {
+        for leader in ensemble.candidates() {
+            let what = format!("{} leads and is killed", ensemble.name(leader));
+            ensemble.step(&what, |ensemble| {
+                ensemble.lead(leader)?;
+                observer.write(ensemble, &mut count)?;
+                ensemble.cluster[leader].kill()?;
                 let began = Instant::now();
                 // Without a member that runs Apache ZooKeeper, the observer waits.
-                if !has_apache(fixture) {
-                    fixture.cluster[leader].restart()?;
+                if !has_apache(ensemble) {
+                    ensemble.cluster[leader].restart()?;
                 }
-                observer.write(fixture, &mut count)?;
+                observer.write(ensemble, &mut count)?;
                 let pause = began.elapsed().as_millis();
-                if !fixture.cluster[leader].is_running() {
-                    fixture.cluster[leader].restart()?;
+                if !ensemble.cluster[leader].is_running() {
+                    ensemble.cluster[leader].restart()?;
                 }
-                fixture.settle()?;
+                ensemble.settle()?;
                 load.await_writes()?;
                 Ok(format!(", the observer writes again after {pause} ms"))
             })?;
         }
         Ok(())
     })?;
-    let observer = observer.restart(fixture)?;
-    observer.write(fixture, &mut count)?;
+    let observer = observer.restart(ensemble)?;
+    observer.write(ensemble, &mut count)?;
     println!("ok the observer is killed and comes back");
     observer.await_backup(count)?;
     println!("ok the observer has saved a backup");
-    let mut all = fixture.cluster.addresses();
+    let mut all = ensemble.cluster.addresses();
     all.push(observer.server.address);
     // Earlier digests may be those of a fuzzy snapshot.
-    let since = fixture.record_digest(observer.open()?, "/observed-digests")?;
+    let since = ensemble.record_digest(observer.open()?, "/observed-digests")?;
     digests::agree(&all, since)
 }
 
-fn has_apache(fixture: &Fixture) -> bool {
-    fixture.cluster.running().any(|it| !it.is_ours())
+fn has_apache(ensemble: &Ensemble) -> bool {
+    ensemble.cluster.running().any(|it| !it.is_ours())
 }
 
 impl Observer {
-    fn start(fixture: &Fixture) -> Result<Self> {
-        let dir = &fixture.dir;
+    fn start(ensemble: &Ensemble) -> Result<Self> {
+        let dir = &ensemble.dir;
         let (data_dir, backup) = (dir.join("observer"), dir.join("backup"));
         let port = free_port()?;
         let mut observer = Self {
-            server: launch(fixture, &data_dir, &backup, port)?,
+            server: launch(ensemble, &data_dir, &backup, port)?,
             data_dir,
             backup,
             port,
@@ -90,9 +91,9 @@ impl Observer {
     }
 
     /// Kills the observer and starts it with the same command.
-    fn restart(self, fixture: &Fixture) -> Result<Self> {
+    fn restart(self, ensemble: &Ensemble) -> Result<Self> {
         self.server.kill()?;
-        let mut server = launch(fixture, &self.data_dir, &self.backup, self.port)?;
+        let mut server = launch(ensemble, &self.data_dir, &self.backup, self.port)?;
         server.await_word("srvr", "Mode: observer\n")?;
         Ok(Self { server, ..self })
     }
@@ -110,7 +111,7 @@ impl Observer {
 
     /// Writes through the observer, and reads the new value from every server. The connection ends
     /// when the observer loses its leader.
-    fn write(&self, fixture: &Fixture, count: &mut u32) -> Result<()> {
+    fn write(&self, ensemble: &Ensemble, count: &mut u32) -> Result<()> {
         *count += 1;
         let text = count.to_string();
         let session = OUTAGE_WAIT.poll("the observer accepts a write", || {
@@ -118,17 +119,17 @@ impl Observer {
             Ok(session.set(COUNTER, text.as_bytes()).map(|_| session))
         })?;
         session.close()?;
-        let running = fixture
+        let running = ensemble
             .servers()
-            .filter(|it| fixture.cluster[*it].is_running());
+            .filter(|it| ensemble.cluster[*it].is_running());
         for server in running {
-            let mut session = fixture.open(server)?;
+            let mut session = ensemble.open(server)?;
             session.sync()?;
             let found = session.get(COUNTER)?;
             ensure!(
                 found == text.as_bytes(),
                 "{} lacks a write",
-                fixture.name(server)
+                ensemble.name(server)
             );
             session.close()?;
         }
@@ -152,11 +153,11 @@ impl Observer {
 }
 
 /// Runs `roo observe` with the address of one server.
-fn launch(fixture: &Fixture, data_dir: &Path, backup: &Path, port: u16) -> Result<Server> {
+fn launch(ensemble: &Ensemble, data_dir: &Path, backup: &Path, port: u16) -> Result<Server> {
     let mut command = Command::new(roo_binary());
     command
         .arg("observe")
-        .arg(fixture.cluster[0].address().to_string());
+        .arg(ensemble.cluster[0].address().to_string());
     command.arg("--data-dir").arg(data_dir);
     command.args(["--client-port", &port.to_string()]);
     command.args([

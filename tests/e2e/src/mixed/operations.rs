@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use roo_testkit::wire::code::{BAD_VERSION, NO_NODE, NODE_EXISTS, OK, SESSION_MOVED};
 use roo_testkit::wire::{self, Client, ConnectRequest, Decoder, Encoder, Reply, op};
 
-use super::fixture::Fixture;
 use super::identities;
+use crate::scenario::Ensemble;
 use crate::scenario::step;
 
 const CHECK_VERSION: i32 = 13;
@@ -33,11 +33,11 @@ const HOUR_MS: i64 = 3_600_000;
 /// A request: its name, operation, body and the expected error.
 type Step = (&'static str, i32, Vec<u8>, i32);
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    for server in fixture.servers() {
-        let name = fixture.name(server);
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    for server in ensemble.servers() {
+        let name = ensemble.name(server);
         let top = format!("/operations-{server}");
-        type Check = fn(&Fixture, usize, &str) -> Result<()>;
+        type Check = fn(&Ensemble, usize, &str) -> Result<()>;
         let checks: [(&str, &str, Check); 6] = [
             ("writes through", "", write_everything),
             ("identities through", "/protected", identities::check),
@@ -52,15 +52,15 @@ pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
         ];
         for (what, below, check) in checks {
             let path = format!("{top}{below}");
-            step(&format!("{what} {name}"), || check(fixture, server, &path))?;
+            step(&format!("{what} {name}"), || check(ensemble, server, &path))?;
         }
     }
     Ok(())
 }
 
 /// Sends all kinds of writes, with and without success.
-pub(super) fn write_everything(fixture: &Fixture, server: usize, top: &str) -> Result<()> {
-    let mut session = fixture.open(server)?;
+pub(super) fn write_everything(ensemble: &Ensemble, server: usize, top: &str) -> Result<()> {
+    let mut session = ensemble.open(server)?;
     for (what, op, body, error) in writes(top) {
         session.expect(what, op, &body, error)?;
     }
@@ -162,14 +162,15 @@ fn errors_of(reply: &Reply) -> Result<Vec<i32>> {
 }
 
 /// Sets watches on the next server and checks the events of writes through this one.
-fn watch(fixture: &Fixture, server: usize, top: &str) -> Result<()> {
+fn watch(ensemble: &Ensemble, server: usize, top: &str) -> Result<()> {
     let (old, new) = (format!("{top}/old"), format!("{top}/new"));
-    let mut writer = fixture.open(server)?;
+    let mut writer = ensemble.open(server)?;
     writer.create(top, b"")?;
     writer.create(&old, b"")?;
-    fixture.await_node(&old, true)?;
-    let next = (server + 1) % fixture.servers().len();
-    let mut watcher = Client::connect(fixture.cluster[next].address(), &ConnectRequest::default())?;
+    ensemble.await_node(&old, true)?;
+    let next = (server + 1) % ensemble.servers().len();
+    let mut watcher =
+        Client::connect(ensemble.cluster[next].address(), &ConnectRequest::default())?;
     for (op, path, error) in [
         (op::GET_DATA, &old, OK),
         (op::EXISTS, &new, NO_NODE),
@@ -209,19 +210,19 @@ fn expect_event(watcher: &mut Client, expected: (i32, &str)) -> Result<()> {
 
 /// Moves a session from server to server. Its ephemeral node must stay, and requests over older
 /// connections must fail.
-fn move_session(fixture: &Fixture, from: usize, path: &str) -> Result<()> {
-    let mut client = Client::connect(fixture.cluster[from].address(), &ConnectRequest::default())?;
+fn move_session(ensemble: &Ensemble, from: usize, path: &str) -> Result<()> {
+    let mut client = Client::connect(ensemble.cluster[from].address(), &ConnectRequest::default())?;
     let created = client.call(1, op::CREATE, &wire::create(path, b"", wire::EPHEMERAL))?;
     ensure!(created.error == OK, "create {path}: {}", created.error);
     let set = wire::set(path, b"moved");
-    let count = fixture.servers().len();
+    let count = ensemble.servers().len();
     for to in (from + 1..from + count).map(|to| to % count) {
-        let name = fixture.name(to);
+        let name = ensemble.name(to);
         let mut wrong = client.resumption();
         wrong.password = vec![7; 16];
-        let thief = Client::connect(fixture.cluster[to].address(), &wrong)?;
+        let thief = Client::connect(ensemble.cluster[to].address(), &wrong)?;
         ensure!(thief.session == 0, "{name} accepts a wrong password");
-        let moved = Client::connect(fixture.cluster[to].address(), &client.resumption())?;
+        let moved = Client::connect(ensemble.cluster[to].address(), &client.resumption())?;
         ensure!(
             moved.session == client.session,
             "{name} rejects the session"
@@ -238,48 +239,48 @@ fn move_session(fixture: &Fixture, from: usize, path: &str) -> Result<()> {
             );
         }
     }
-    fixture.await_node(path, true)?;
+    ensemble.await_node(path, true)?;
     client.call(4, op::CLOSE_SESSION, &[])?;
-    fixture.await_node(path, false)?;
-    refused_everywhere(fixture, &client)
+    ensemble.await_node(path, false)?;
+    refused_everywhere(ensemble, &client)
 }
 
-fn refused_everywhere(fixture: &Fixture, client: &Client) -> Result<()> {
-    for server in fixture.servers() {
-        let again = Client::connect(fixture.cluster[server].address(), &client.resumption())?;
+fn refused_everywhere(ensemble: &Ensemble, client: &Client) -> Result<()> {
+    for server in ensemble.servers() {
+        let again = Client::connect(ensemble.cluster[server].address(), &client.resumption())?;
         ensure!(
             again.session == 0,
             "{} accepts a session that has ended",
-            fixture.name(server)
+            ensemble.name(server)
         );
     }
     Ok(())
 }
 
 /// Lets a session expire.
-fn expire(fixture: &Fixture, server: usize, path: &str) -> Result<()> {
+fn expire(ensemble: &Ensemble, server: usize, path: &str) -> Result<()> {
     let shortest = ConnectRequest {
         timeout: 1,
         ..ConnectRequest::default()
     };
-    let mut client = Client::connect(fixture.cluster[server].address(), &shortest)?;
+    let mut client = Client::connect(ensemble.cluster[server].address(), &shortest)?;
     let created = client.call(1, op::CREATE, &wire::create(path, b"", wire::EPHEMERAL))?;
     ensure!(created.error == OK, "create {path}: {}", created.error);
     client.hang_up();
-    fixture.await_node(path, false)?;
-    refused_everywhere(fixture, &client)
+    ensemble.await_node(path, false)?;
+    refused_everywhere(ensemble, &client)
 }
 
 /// Leaves a container without children and a TTL node that has expired; the leader must delete
 /// them.
-fn clean_up(fixture: &Fixture, server: usize, top: &str) -> Result<()> {
+fn clean_up(ensemble: &Ensemble, server: usize, top: &str) -> Result<()> {
     let (container, expired) = (format!("{top}/c"), format!("{top}/short"));
-    let mut session = fixture.open(server)?;
+    let mut session = ensemble.open(server)?;
     let child = wire::delete(&format!("{container}/child"));
     session.expect("delete", op::DELETE, &child, OK)?;
     let with_ttl = Encoder(wire::create(&expired, b"", WITH_TTL)).long(1).0;
     session.expect("create -t", op::CREATE_TTL, &with_ttl, OK)?;
-    fixture.await_node(&container, false)?;
-    fixture.await_node(&expired, false)?;
+    ensemble.await_node(&container, false)?;
+    ensemble.await_node(&expired, false)?;
     session.close()
 }

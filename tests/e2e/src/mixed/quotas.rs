@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use roo_testkit::wire::code::OK;
 use roo_testkit::wire::{self, op};
 
-use super::fixture::Fixture;
+use crate::scenario::Ensemble;
 
 /// Additional lines of every zoo.cfg.
 pub(super) const LINES: &[&str] = &["enforceQuota=true"];
@@ -33,26 +33,26 @@ const QUOTAS: &[(&str, &str, i32, i32)] = &[
 const OWN_LIMITS: &str = "count=-1,bytes=-1=;bytesPerSecond=1000000000;enforce.ephemerals=1;\
                           ephemerals=1;requestsPerSecond=1000000;watches=1000";
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    fixture.under_each_leader("quotas for writes through", |fixture, leader, server| {
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    ensemble.under_each_leader("quotas for writes through", |ensemble, leader, server| {
         for (name, limits, second, long) in QUOTAS {
             let name = format!("{name}-{leader}-{server}");
-            limit(fixture, server, &name, limits, (*second, *long))?;
+            limit(ensemble, server, &name, limits, (*second, *long))?;
         }
         let name = format!("ephemerals-{leader}-{server}");
-        let second = if fixture.cluster[leader].is_ours() {
+        let second = if ensemble.cluster[leader].is_ours() {
             QUOTA_EXCEEDED
         } else {
             OK
         };
-        limit_ephemerals(fixture, server, &name, second)
+        limit_ephemerals(ensemble, server, &name, second)
     })
 }
 
 /// An Apache leader ignores the limit, and our servers then accept what it has decided.
-fn limit_ephemerals(fixture: &Fixture, server: usize, name: &str, second: i32) -> Result<()> {
+fn limit_ephemerals(ensemble: &Ensemble, server: usize, name: &str, second: i32) -> Result<()> {
     let (top, quota) = (format!("/{name}"), format!("/zookeeper/quota/{name}"));
-    let mut session = fixture.open(server)?;
+    let mut session = ensemble.open(server)?;
     session.create(&top, b"")?;
     session.create(&quota, b"")?;
     let limits = format!("{quota}/zookeeper_limits");
@@ -68,7 +68,7 @@ fn limit_ephemerals(fixture: &Fixture, server: usize, name: &str, second: i32) -
 }
 
 fn limit(
-    fixture: &Fixture,
+    ensemble: &Ensemble,
     server: usize,
     name: &str,
     limits: &str,
@@ -76,7 +76,7 @@ fn limit(
 ) -> Result<()> {
     let top = format!("/{name}");
     let quota = format!("/zookeeper/quota/{name}");
-    let mut session = fixture.open(server)?;
+    let mut session = ensemble.open(server)?;
     session.create(&top, b"")?;
     session.create(&quota, b"")?;
     session.create(&format!("{quota}/zookeeper_limits"), limits.as_bytes())?;
@@ -90,14 +90,14 @@ fn limit(
     let nodes = 2 + i32::from(second == OK);
     let bytes = if long == OK { 10 } else { 0 };
     let expected = format!("count={nodes},bytes={bytes}");
-    for other in fixture.servers() {
-        let mut session = fixture.open(other)?;
+    for other in ensemble.servers() {
+        let mut session = ensemble.open(other)?;
         session.sync()?;
         let counted = session.get(&format!("{quota}/zookeeper_stats"))?;
         ensure!(
             counted.starts_with(expected.as_bytes()),
             "{} counts {:?} instead of {expected:?}",
-            fixture.name(other),
+            ensemble.name(other),
             String::from_utf8_lossy(&counted)
         );
         session.close()?;

@@ -9,10 +9,11 @@ use roo_testkit::wire::code::BAD_ARGUMENTS;
 use roo_testkit::wire::op;
 use roo_testkit::writers::Writers;
 
-use super::fixture::Fixture;
+use super::LOAD;
 use crate::reconfig::SUPER;
 use crate::reconfig::members::Members;
 use crate::reconfig::refusals::refused_by_members;
+use crate::scenario::Ensemble;
 
 /// Additional lines of every zoo.cfg.
 pub(super) const LINES: &[&str] = &[SUPER, "reconfigEnabled=true", "standaloneEnabled=false"];
@@ -28,72 +29,72 @@ const GROUPS: &[&str] = &[
     "weight.5=1",
 ];
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    let roles = vec![Some(Role::Participant); fixture.servers().len()];
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    let roles = vec![Some(Role::Participant); ensemble.servers().len()];
     let mut members = Members::new(roles);
-    fixture.under_load(|fixture, load| {
-        for leader in fixture.candidates() {
-            fixture.lead(leader)?;
-            change_everything(fixture, load, &mut members, leader)?;
+    ensemble.under_load(LOAD, |ensemble, load| {
+        for leader in ensemble.candidates() {
+            ensemble.lead(leader)?;
+            change_everything(ensemble, load, &mut members, leader)?;
         }
         Ok(())
     })
 }
 
 fn change_everything(
-    fixture: &mut Fixture,
+    ensemble: &mut Ensemble,
     load: &Writers,
     members: &mut Members,
     leader: usize,
 ) -> Result<()> {
-    let under = format!("under {}", fixture.name(leader));
-    let all: Vec<usize> = fixture.servers().collect();
-    fixture.step(&format!("refused changes {under}"), |fixture| {
-        let asked = refused_by_members(&fixture.cluster)?;
+    let under = format!("under {}", ensemble.name(leader));
+    let all: Vec<usize> = ensemble.servers().collect();
+    ensemble.step(&format!("refused changes {under}"), |ensemble| {
+        let asked = refused_by_members(&ensemble.cluster)?;
         Ok(format!(", {asked} errors"))
     })?;
-    for server in fixture.learners(leader) {
-        let name = fixture.name(server);
-        fixture.step(&format!("{name} becomes an observer {under}"), |fixture| {
-            members.add(&fixture.cluster, &[server], Role::Observer)?;
+    for server in ensemble.learners(leader) {
+        let name = ensemble.name(server);
+        ensemble.step(&format!("{name} becomes an observer {under}"), |ensemble| {
+            members.add(&ensemble.cluster, &[server], Role::Observer)?;
             load.await_writes()?;
-            members.add(&fixture.cluster, &[server], Role::Participant)
+            members.add(&ensemble.cluster, &[server], Role::Participant)
         })?;
-        fixture.step(&format!("{name} leaves and joins {under}"), |fixture| {
-            members.remove(&fixture.cluster, server)?;
-            fixture.cluster[server].stop()?;
-            fixture.cluster[server].wipe()?;
-            members.join(&mut fixture.cluster, &[server])
+        ensemble.step(&format!("{name} leaves and joins {under}"), |ensemble| {
+            members.remove(&ensemble.cluster, server)?;
+            ensemble.cluster[server].stop()?;
+            ensemble.cluster[server].wipe()?;
+            members.join(&mut ensemble.cluster, &[server])
         })?;
     }
-    fixture.step(
+    ensemble.step(
         &format!("groups count instead of servers {under}"),
-        |fixture| {
-            members.replace(&fixture.cluster, &all, GROUPS)?;
+        |ensemble| {
+            members.replace(&ensemble.cluster, &all, GROUPS)?;
             load.await_writes()?;
-            refuse_single_changes(fixture)?;
-            members.replace(&fixture.cluster, &all, &[])
+            refuse_single_changes(ensemble)?;
+            members.replace(&ensemble.cluster, &all, &[])
         },
     )?;
-    fixture.step(
-        &format!("{} is removed as it leads", fixture.name(leader)),
-        |fixture| {
-            members.remove(&fixture.cluster, leader)?;
+    ensemble.step(
+        &format!("{} is removed as it leads", ensemble.name(leader)),
+        |ensemble| {
+            members.remove(&ensemble.cluster, leader)?;
             load.await_writes()?;
-            let next = fixture.cluster.await_leader()?;
-            fixture.cluster[leader].stop()?;
-            let joined = members.join(&mut fixture.cluster, &[leader])?;
-            Ok(format!(", {} leads next{joined}", fixture.name(next)))
+            let next = ensemble.cluster.await_leader()?;
+            ensemble.cluster[leader].stop()?;
+            let joined = members.join(&mut ensemble.cluster, &[leader])?;
+            Ok(format!(", {} leads next{joined}", ensemble.name(next)))
         },
     )
 }
 
 /// With groups, only a complete list is accepted.
-fn refuse_single_changes(fixture: &Fixture) -> Result<()> {
-    for server in fixture.servers() {
-        let mut session = fixture.open(server)?;
+fn refuse_single_changes(ensemble: &Ensemble) -> Result<()> {
+    for server in ensemble.servers() {
+        let mut session = ensemble.open(server)?;
         session.auth("digest", "super:test")?;
-        let what = format!("a single change through {}", fixture.name(server));
+        let what = format!("a single change through {}", ensemble.name(server));
         let body = Change::leaving("5").body();
         session.expect(&what, op::RECONFIG, &body, BAD_ARGUMENTS)?;
         session.close()?;

@@ -7,21 +7,22 @@ use roo_testkit::cluster::Member;
 use roo_testkit::servers::Kind;
 use roo_testkit::writers::Writers;
 
-use super::fixture::Fixture;
+use super::LOAD;
 use super::kinds::ServerSpec;
+use crate::scenario::Ensemble;
 
 /// Starts with Apache's servers only. `specs` are the servers that replace them.
-pub(super) fn scenario(fixture: &mut Fixture, specs: &[ServerSpec], rounds: u32) -> Result<()> {
-    let before: Vec<Kind> = fixture.cluster.members.iter().map(Member::kind).collect();
+pub(super) fn scenario(ensemble: &mut Ensemble, specs: &[ServerSpec], rounds: u32) -> Result<()> {
+    let before: Vec<Kind> = ensemble.cluster.members.iter().map(Member::kind).collect();
     let after: Vec<Kind> = specs.iter().map(|(kind, _)| *kind).collect();
     let (mut restarts, mut replacements) = (Vec::new(), Vec::new());
-    fixture.under_load(|fixture, load| {
+    ensemble.under_load(LOAD, |ensemble, load| {
         for _ in 0..rounds {
             // For comparison: the same without a change.
-            restarts.push(roll(fixture, load, "all servers restart", &before)?);
+            restarts.push(roll(ensemble, load, "all servers restart", &before)?);
             if after != before {
-                replacements.push(roll(fixture, load, "servers are replaced", &after)?);
-                replacements.push(roll(fixture, load, "Apache's servers return", &before)?);
+                replacements.push(roll(ensemble, load, "servers are replaced", &after)?);
+                replacements.push(roll(ensemble, load, "Apache's servers return", &before)?);
             }
         }
         Ok(())
@@ -42,18 +43,13 @@ pub(super) fn scenario(fixture: &mut Fixture, specs: &[ServerSpec], rounds: u32)
 
 /// Stops the servers one after the other, the leader last, and starts these kinds on their data.
 /// Returns the longest pause in a client's writes.
-fn roll(fixture: &mut Fixture, load: &Writers, what: &str, kinds: &[Kind]) -> Result<Duration> {
+fn roll(ensemble: &mut Ensemble, load: &Writers, what: &str, kinds: &[Kind]) -> Result<Duration> {
     let mut pause = Duration::ZERO;
-    fixture.step(what, |fixture| {
-        let leader = fixture.settle()?;
+    ensemble.step(what, |ensemble| {
+        ensemble.settle()?;
         load.await_writes()?;
         load.longest_pause();
-        let followers = fixture.servers().filter(|server| *server != leader);
-        for server in followers.chain([leader]) {
-            fixture.cluster[server].replace(kinds[server])?;
-            fixture.settle()?;
-            load.await_writes()?;
-        }
+        ensemble.restart_in_turn(load, |it, server| it.cluster[server].replace(kinds[server]))?;
         pause = load.longest_pause();
         let ms = pause.as_millis();
         Ok(format!(", longest pause of a client {ms} ms"))

@@ -7,10 +7,10 @@ use anyhow::{Result, ensure};
 use roo_testkit::servers::{output_of, roo_binary};
 use roo_testkit::wire::{self, op};
 
-use super::fixture::Fixture;
+use crate::scenario::Ensemble;
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    let mut session = fixture.open(0)?;
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    let mut session = ensemble.open(0)?;
     session.create("/queue", b"")?;
     for number in 0..7 {
         let job = format!("/queue/{number}");
@@ -23,12 +23,12 @@ pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
     let acl = wire::set_acl("/queue", &[(31, "world", "anyone")]);
     session.call_ok("set the ACL", op::SET_ACL, &acl)?;
     session.close()?;
-    fixture.under_each_leader("a copy through", |fixture, leader, server| {
+    ensemble.under_each_leader("a copy through", |ensemble, leader, server| {
         let copy = format!("/copy-{leader}-{server}");
-        roo(fixture, server, &["cp", "-r", "/queue", &copy])?;
-        for other in fixture.servers() {
+        roo(ensemble, server, &["cp", "-r", "/queue", &copy])?;
+        for other in ensemble.servers() {
             let nodes = |top| -> Result<String> {
-                Ok(roo(fixture, other, &["export", top, "-"])?
+                Ok(roo(ensemble, other, &["export", top, "-"])?
                     .lines()
                     .filter(|line| line.starts_with(r#"{"path""#))
                     .collect())
@@ -38,15 +38,15 @@ pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
                 found.contains(r#""version":7,"acl_version":1,"next_sequence":7"#)
                     && found == nodes("/queue")?,
                 "{} has {found}",
-                fixture.name(other)
+                ensemble.name(other)
             );
         }
         Ok(())
     })
 }
 
-fn roo(fixture: &Fixture, server: usize, arguments: &[&str]) -> Result<String> {
-    let address = fixture.cluster[server].address().to_string();
+fn roo(ensemble: &Ensemble, server: usize, arguments: &[&str]) -> Result<String> {
+    let address = ensemble.cluster[server].address().to_string();
     output_of(
         Command::new(roo_binary())
             .env("ROO_SERVERS", address)

@@ -8,10 +8,11 @@ use anyhow::Result;
 use roo_testkit::kdc::Kdc;
 use roo_testkit::writers::Writers;
 
-use super::fixture::Fixture;
+use super::LOAD;
 use crate::certificates::Certificates;
 use crate::kerberos::section;
 use crate::peer_tls::STEPS;
+use crate::scenario::Ensemble;
 use crate::stores::{PASSWORD, keytool, openssl};
 
 /// Separates what a scenario has added to a server's zoo.cfg.
@@ -48,10 +49,10 @@ QuorumLearner {
 };
 "#;
 
-pub(super) fn tls(fixture: &mut Fixture) -> Result<()> {
-    let dir = fixture.dir.clone();
+pub(super) fn tls(ensemble: &mut Ensemble) -> Result<()> {
+    let dir = ensemble.dir.clone();
     make_stores(&dir)?;
-    change(fixture, STEPS, |step, server| {
+    change(ensemble, STEPS, |step, server| {
         // Each server uses every kind of file once.
         let (kind, password) = [("jks", true), ("p12", true), ("pem", false)][(step + server) % 3];
         let mut lines = Vec::new();
@@ -66,10 +67,10 @@ pub(super) fn tls(fixture: &mut Fixture) -> Result<()> {
     })
 }
 
-pub(super) fn sasl(fixture: &mut Fixture) -> Result<()> {
-    let jaas = fixture.dir.join("jaas.conf");
+pub(super) fn sasl(ensemble: &mut Ensemble) -> Result<()> {
+    let jaas = ensemble.dir.join("jaas.conf");
     fs::write(&jaas, JAAS)?;
-    change(fixture, LOGINS, |_, _| {
+    change(ensemble, LOGINS, |_, _| {
         vec![
             format!("java.security.auth.login.config={}", jaas.display()),
             // Apache's servers don't use MD5 in this mode.
@@ -78,8 +79,8 @@ pub(super) fn sasl(fixture: &mut Fixture) -> Result<()> {
     })
 }
 
-pub(super) fn kerberos(fixture: &mut Fixture) -> Result<()> {
-    let dir = fixture.dir.clone();
+pub(super) fn kerberos(ensemble: &mut Ensemble) -> Result<()> {
+    let dir = ensemble.dir.clone();
     let kdc = Kdc::start(&dir.join("kdc"))?;
     let (service, learner) = ("zkquorum/127.0.0.1", "learner/127.0.0.1");
     let keytab = kdc.keytab("servers.keytab", &[service, learner])?;
@@ -87,7 +88,7 @@ pub(super) fn kerberos(fixture: &mut Fixture) -> Result<()> {
     let sections = sections.map(|(name, principal)| section(name, principal, &keytab));
     let jaas = dir.join("jaas.conf");
     fs::write(&jaas, sections.concat())?;
-    change(fixture, LOGINS, |_, _| {
+    change(ensemble, LOGINS, |_, _| {
         vec![
             format!("java.security.auth.login.config={}", jaas.display()),
             format!("java.security.krb5.conf={}", kdc.krb5_conf().display()),
@@ -98,8 +99,8 @@ pub(super) fn kerberos(fixture: &mut Fixture) -> Result<()> {
 
 /// Every server listens on two addresses, and all begin again with new data: in use, a list of
 /// servers is changed in other ways.
-pub(super) fn addresses(fixture: &mut Fixture) -> Result<()> {
-    for member in &mut fixture.cluster.members {
+pub(super) fn addresses(ensemble: &mut Ensemble) -> Result<()> {
+    for member in &mut ensemble.cluster.members {
         member.kill()?;
         member.wipe()?;
         let path = member.config_file();
@@ -115,54 +116,48 @@ pub(super) fn addresses(fixture: &mut Fixture) -> Result<()> {
         let text: String = lines.collect();
         fs::write(path, text + "multiAddress.enabled=true\n")?;
     }
-    fixture.cluster.restart_all()?;
-    fixture.under_load(lead_in_turn)
+    ensemble.cluster.restart_all()?;
+    ensemble.under_load(LOAD, lead_in_turn)
 }
 
 /// Restarts all servers one by one with the keys of each step, and `more` lines for the step and the
 /// server. After each step, servers of each kind lead the others.
 fn change(
-    fixture: &mut Fixture,
+    ensemble: &mut Ensemble,
     steps: &[(&str, &[&str])],
     more: impl Fn(usize, usize) -> Vec<String>,
 ) -> Result<()> {
-    fixture.under_load(|fixture, load| {
+    ensemble.under_load(LOAD, |ensemble, load| {
         for (step, (what, keys)) in steps.iter().enumerate() {
-            fixture.step(&format!("all servers {what}"), |fixture| {
-                let leader = fixture.settle()?;
-                let followers = fixture.servers().filter(|server| *server != leader);
-                for server in followers.chain([leader]) {
+            ensemble.step(&format!("all servers {what}"), |ensemble| {
+                ensemble.restart_in_turn(load, |ensemble, server| {
                     let keys = keys.iter().map(|key| (*key).to_owned());
                     let lines: Vec<String> = keys.chain(more(step, server)).collect();
-                    restart_with_lines(fixture, server, &lines)?;
-                    load.await_writes()?;
-                }
-                Ok(())
+                    restart_with_lines(ensemble, server, &lines)
+                })
             })?;
-            lead_in_turn(fixture, load)?;
+            lead_in_turn(ensemble, load)?;
         }
         Ok(())
     })
 }
 
 /// Restarts a server with these lines instead of those of the last step.
-fn restart_with_lines(fixture: &mut Fixture, server: usize, lines: &[String]) -> Result<()> {
-    let member = &mut fixture.cluster[server];
+fn restart_with_lines(ensemble: &mut Ensemble, server: usize, lines: &[String]) -> Result<()> {
+    let member = &mut ensemble.cluster[server];
     member.stop()?;
     let path = member.config_file();
     let text = fs::read_to_string(&path)?;
     let (kept, _) = text.split_once(MARK).unwrap_or((&text, ""));
     fs::write(&path, format!("{kept}{MARK}{}\n", lines.join("\n")))?;
-    member.restart()?;
-    fixture.settle()?;
-    Ok(())
+    member.restart()
 }
 
-fn lead_in_turn(fixture: &mut Fixture, load: &Writers) -> Result<()> {
-    for leader in fixture.candidates() {
-        let what = format!("{} leads", fixture.name(leader));
-        fixture.step(&what, |fixture| {
-            fixture.lead(leader)?;
+fn lead_in_turn(ensemble: &mut Ensemble, load: &Writers) -> Result<()> {
+    for leader in ensemble.candidates() {
+        let what = format!("{} leads", ensemble.name(leader));
+        ensemble.step(&what, |ensemble| {
+            ensemble.lead(leader)?;
             load.await_writes()?;
             Ok(())
         })?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use roo_testkit::wire::{self, Client, ConnectRequest, Decoder, Encoder, Reply, code, op};
 
-use super::fixture::Fixture;
+use crate::scenario::Ensemble;
 
 /// How long the clients go on under each leader.
 const TIME: Duration = Duration::from_secs(10);
@@ -21,21 +21,21 @@ struct Register {
     acknowledged: AtomicU32,
 }
 
-pub(super) fn scenario(fixture: &mut Fixture) -> Result<()> {
-    for leader in fixture.candidates() {
-        fixture.lead(leader)?;
-        let what = format!("syncs among writes while {} leads", fixture.name(leader));
-        fixture.step(&what, |fixture| mix(fixture, leader))?;
+pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
+    for leader in ensemble.candidates() {
+        ensemble.lead(leader)?;
+        let what = format!("syncs among writes while {} leads", ensemble.name(leader));
+        ensemble.step(&what, |ensemble| mix(ensemble, leader))?;
     }
     Ok(())
 }
 
 /// Runs a writer and a reader on each server.
-fn mix(fixture: &Fixture, leader: usize) -> Result<String> {
+fn mix(ensemble: &Ensemble, leader: usize) -> Result<String> {
     let mut registers = Vec::new();
-    for server in fixture.servers() {
+    for server in ensemble.servers() {
         let path = format!("/syncs-{leader}-{server}");
-        let mut session = fixture.open(server)?;
+        let mut session = ensemble.open(server)?;
         session.create(&path, b"0")?;
         session.close()?;
         let acknowledged = AtomicU32::new(0);
@@ -44,9 +44,9 @@ fn mix(fixture: &Fixture, leader: usize) -> Result<String> {
     let (registers, over) = (&registers, &AtomicBool::new(false));
     let (stale, writes) = thread::scope(|scope| {
         let addresses = || {
-            fixture
+            ensemble
                 .servers()
-                .map(|server| fixture.cluster[server].address())
+                .map(|server| ensemble.cluster[server].address())
         };
         let writers: Vec<_> = addresses()
             .zip(registers)

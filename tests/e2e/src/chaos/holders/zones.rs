@@ -16,7 +16,7 @@ use roo_testkit::random::Random;
 use roo_testkit::servers::{hosts, output_of, pause, roo_binary, root};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::chaos::nemesis::Nemesis;
+use crate::scenario::Ensemble;
 
 /// The files with the output of the holders of the lock, and of the leadership.
 pub(super) const RECORDS: [&str; 2] = ["lock.out", "leader.out"];
@@ -129,9 +129,14 @@ impl Zones {
     }
 
     /// Separates a zone from the others for some time. Its clients still reach its server.
-    pub(super) fn cut_off(&self, nemesis: &mut Nemesis, zone: usize, time: Duration) -> Result<()> {
+    pub(super) fn cut_off(
+        &self,
+        ensemble: &mut Ensemble,
+        zone: usize,
+        time: Duration,
+    ) -> Result<()> {
         let crosses = |from: usize, to: usize| (from == zone) != (to == zone);
-        nemesis.cluster.around(zone).for_each(Proxy::stall);
+        ensemble.cluster.around(zone).for_each(Proxy::stall);
         for (from, proxies) in self.proxies.iter().enumerate() {
             let proxies = proxies
                 .iter()
@@ -141,7 +146,7 @@ impl Zones {
         }
         pause(time);
         self.proxies.iter().flatten().for_each(Proxy::open);
-        nemesis.heal()
+        ensemble.heal()
     }
 
     /// Sends a signal to the commands in the zone of the lock's holder, and CONT after some time.

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::answers::Answer;
 use super::faults::Truth;
 use super::site::{NODE, Output, Site};
-use crate::chaos::roles::RECOVERY_WAIT;
+use crate::scenario::roles::RECOVERY_WAIT;
 
 /// How long writes may pause for a server that was safe to stop. It's enough for an election on a
 /// busy machine, but not for a slow link to catch up.
@@ -34,13 +34,13 @@ pub(super) fn stop_safe_server(
     if safe.is_empty() || !truth.state(site).is_serving() {
         return Ok(String::new());
     }
-    let server = site.nemesis.random.pick(&safe);
-    let id = site.nemesis.cluster[server].id;
+    let server = site.ensemble.random.pick(&safe);
+    let id = site.ensemble.cluster[server].id;
     if truth.impaired.contains(&server) {
         // It may hang.
-        site.nemesis.cluster[server].kill()?;
+        site.ensemble.cluster[server].kill()?;
     } else {
-        site.nemesis.cluster[server].stop()?;
+        site.ensemble.cluster[server].stop()?;
     }
     for other in truth.intact(site).into_iter().filter(|it| *it != server) {
         let what = format!("server {} accepts writes without server {id}", other + 1);
@@ -110,7 +110,7 @@ pub(super) fn restore_saved_change(site: &Site, answers: &[Answer]) -> Result<()
 
 /// Runs the commands on any server's page *Backups*, and restores moments of its ranges.
 pub(super) fn follow_backups_page(site: &mut Site) -> Result<()> {
-    let server = site.nemesis.random.below(site.nemesis.cluster.size());
+    let server = site.ensemble.random.below(site.ensemble.cluster.size());
     let wait = RECOVERY_WAIT.every_ms(500);
     let page = wait.until_ok("the page Backups lists a range", || {
         let page = site.operator_page(server, "backups")?;
@@ -140,7 +140,7 @@ pub(super) fn follow_backups_page(site: &mut Site) -> Result<()> {
     }
     let restorable = &page["restorable"];
     let last_ms = site.writes.last().context("nothing was written")?.at_ms;
-    let data_dir = site.nemesis.cluster[server].data_dir().to_owned();
+    let data_dir = site.ensemble.cluster[server].data_dir().to_owned();
     let mut ranges = vec![(
         data_dir,
         restorable["local_from_at"].as_u64(),
@@ -157,8 +157,8 @@ pub(super) fn follow_backups_page(site: &mut Site) -> Result<()> {
         let Some((from_ms, to_ms)) = from_ms.zip(to_ms).filter(|(from, to)| from <= to) else {
             continue;
         };
-        let between = site.nemesis.random.between(from_ms, to_ms);
-        let at_ms = site.nemesis.random.pick(&[from_ms, between, to_ms]);
+        let between = site.ensemble.random.between(from_ms, to_ms);
+        let at_ms = site.ensemble.random.pick(&[from_ms, between, to_ms]);
         let time = format!(
             "$(date -u -d @{}.{:03} +%FT%T.%3NZ)",
             at_ms / 1000,

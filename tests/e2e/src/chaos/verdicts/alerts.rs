@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::answers::State;
 use super::faults::Truth;
 use super::site::Site;
-use crate::chaos::roles::RECOVERY_WAIT;
+use crate::scenario::roles::RECOVERY_WAIT;
 
 /// Longer than the `for` of every alert about these faults.
 const MINUTES: u32 = 20;
@@ -84,11 +84,11 @@ fn firing(site: &mut Site) -> Result<BTreeSet<String>> {
 
 /// The series that `rules` use. Each server was scraped once before the fault.
 fn scrape(site: &mut Site, rules: &str) -> Result<Vec<Value>> {
-    let job = site.nemesis.random.pick(&JOBS);
+    let job = site.ensemble.random.pick(&JOBS);
     let (awake, mut all) = (site.awake(), Vec::new());
     // Kubernetes has no targets for pods that are pending.
-    let lose_targets = site.nemesis.random.one_in(2) && !awake.contains(&0);
-    for server in 0..site.nemesis.cluster.size() {
+    let lose_targets = site.ensemble.random.one_in(2) && !awake.contains(&0);
+    for server in 0..site.ensemble.cluster.size() {
         let mut add = |series: &str, values: &str| {
             let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
             let series = format!("{name}{{job={job:?},instance=\"{}\",{labels}", server + 1);

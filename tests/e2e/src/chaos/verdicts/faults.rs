@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::answers::State;
 use super::site::Site;
-use crate::chaos::nemesis::LinkFault;
-use crate::chaos::roles::{RECOVERY_WAIT, Roles};
+use crate::scenario::faults::LinkFault;
+use crate::scenario::roles::{RECOVERY_WAIT, Roles};
 
 /// A fault's name, and the function that begins it.
 type Fault = (&'static str, fn(&mut Site) -> Result<Truth>);
@@ -55,9 +55,9 @@ pub(super) const FAULTS: &[Fault] = &[
     ("storage: is gone", remove_storage),
     ("storage: is gone, and all restart", |it| {
         let truth = remove_storage(it)?;
-        it.nemesis.cluster.kill_all()?;
-        it.nemesis.cluster.restart_all()?;
-        it.nemesis.await_complete().map(|_| truth)
+        it.ensemble.cluster.kill_all()?;
+        it.ensemble.cluster.restart_all()?;
+        it.ensemble.await_complete().map(|_| truth)
     }),
 ];
 
@@ -114,14 +114,14 @@ impl Truth {
     }
 
     pub(super) fn intact(&self, site: &Site) -> Vec<usize> {
-        let all = 0..site.nemesis.cluster.size();
+        let all = 0..site.ensemble.cluster.size();
         all.filter(|it| !self.impaired.contains(it)).collect()
     }
 
     /// Any intact server, or else the first.
     pub(super) fn pick_intact(&self, site: &mut Site) -> usize {
         let intact = self.intact(site);
-        let index = site.nemesis.random.below(intact.len());
+        let index = site.ensemble.random.below(intact.len());
         intact.get(index).copied().unwrap_or(0)
     }
 
@@ -147,9 +147,9 @@ enum Victims {
 
 impl Victims {
     fn choose(self, site: &mut Site) -> Result<Vec<usize>> {
-        let Roles { leader, .. } = site.nemesis.await_complete()?;
+        let Roles { leader, .. } = site.ensemble.await_complete()?;
         let mut voters = Vec::from_iter(site.voters());
-        site.nemesis.random.shuffle(&mut voters);
+        site.ensemble.random.shuffle(&mut voters);
         Ok(match self {
             Self::Leader => vec![leader],
             Self::Follower => voters
@@ -178,19 +178,19 @@ fn at(site: &mut Site, victims: Victims, fault: ServerFault) -> Result<Truth> {
 fn kill(site: &mut Site, servers: &[usize]) -> Result<()> {
     servers
         .iter()
-        .try_for_each(|it| site.nemesis.cluster[*it].kill())
+        .try_for_each(|it| site.ensemble.cluster[*it].kill())
 }
 
 fn freeze(site: &mut Site, servers: &[usize]) -> Result<()> {
     servers
         .iter()
-        .try_for_each(|it| site.nemesis.cluster[*it].freeze())
+        .try_for_each(|it| site.ensemble.cluster[*it].freeze())
 }
 
 fn cut_off(site: &mut Site, servers: &[usize]) -> Result<()> {
     servers
         .iter()
-        .try_for_each(|it| site.nemesis.isolate(*it, LinkFault::Cut))
+        .try_for_each(|it| site.ensemble.isolate(*it, LinkFault::Cut))
 }
 
 fn stall_disk(site: &mut Site, servers: &[usize]) -> Result<()> {
@@ -204,7 +204,7 @@ fn stall_disk(site: &mut Site, servers: &[usize]) -> Result<()> {
 
 fn slow_link(site: &mut Site) -> Result<Truth> {
     let impaired = Victims::Follower.choose(site)?;
-    let leader = site.nemesis.await_complete()?.leader;
+    let leader = site.ensemble.await_complete()?.leader;
     let hosts = site.network()?.servers();
     site.network()?.throttle(&hosts, &[hosts[impaired[0]]])?;
     for bytes in BURST {
@@ -255,7 +255,7 @@ fn fail_storage(site: &mut Site, fault: &str) -> Result<Truth> {
     if met.exists() {
         fs::remove_file(&met)?;
     }
-    (0..site.nemesis.cluster.size()).try_for_each(|server| site.fail(server, fault))?;
+    (0..site.ensemble.cluster.size()).try_for_each(|server| site.fail(server, fault))?;
     let wait = RECOVERY_WAIT.every_ms(1_000);
     wait.until("a server meets the fault", || {
         Truth::healthy().keep_writing(site);

@@ -10,19 +10,18 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use roo_client::{Client, Login, NodeKind, Options, Version};
-use roo_testkit::cluster::{Cluster, Role};
+use roo_testkit::cluster::Role;
 use roo_testkit::disk::failing_library;
 use roo_testkit::process::{Process, kill_at_exit};
-use roo_testkit::random::Random;
 use roo_testkit::servers::{Kind, hosts, output_of, roo_binary};
 use serde_json::Value;
 
-use crate::chaos::nemesis::Nemesis;
 use crate::chaos::production;
-use crate::chaos::roles::RECOVERY_WAIT;
 use crate::chaos::soak::Access;
 use crate::counter::Counter;
 use crate::network::Network;
+use crate::scenario::roles::RECOVERY_WAIT;
+use crate::scenario::{Ensemble, Links, Scenario};
 
 /// The only node that the client writes.
 pub(super) const NODE: &str = "/truth";
@@ -46,7 +45,7 @@ const SETTINGS: [&str; 4] = [
 ];
 
 pub(super) struct Site {
-    pub(super) nemesis: Nemesis,
+    pub(super) ensemble: Ensemble,
     pub(super) dir: PathBuf,
     pub(super) started: Instant,
     pub(super) writes: Vec<Write>,
@@ -75,26 +74,24 @@ pub(super) struct Output {
 
 impl Site {
     /// Starts an ensemble of `roo init`.
-    pub(super) fn secure(dir: &Path, voters: u8, random: Random) -> Result<Self> {
-        let mut nemesis = production::prepare(dir, voters + 1, random)?;
-        let settings = prepare_hosts(&mut nemesis, dir)?;
+    pub(super) fn secure(dir: &Path, voters: u8, seed: u64) -> Result<Self> {
+        let mut ensemble = production::prepare(dir, voters + 1, seed)?;
+        let settings = prepare_hosts(&mut ensemble, dir)?;
         let arguments = Vec::from_iter(settings.iter().map(|it| format!("-D{it}")));
-        let access = production::create(&mut nemesis, dir, |_| arguments.clone())?;
-        production::change_role(&mut nemesis, voters.into(), Role::Observer)?;
-        let site = Self::new(nemesis, dir, access, true)?;
+        let access = production::create(&mut ensemble, dir, |_| arguments.clone())?;
+        production::change_role(&mut ensemble, voters.into(), Role::Observer)?;
+        let site = Self::new(ensemble, dir, access, true)?;
         // `roo doctor` warns until there is a copy.
         site.run_ok(0, "roo cert save saved-ca")?;
         Ok(site)
     }
 
     /// Starts an ensemble with a zoo.cfg, passwords and a shared secret, but without TLS.
-    pub(super) fn plain(dir: &Path, voters: u8, random: Random) -> Result<Self> {
+    pub(super) fn plain(dir: &Path, voters: u8, seed: u64) -> Result<Self> {
         let mut members = vec![(Kind::Roo, Role::Participant); voters.into()];
         members.push((Kind::Roo, Role::Observer));
-        let network = Network::create(voters + 1, dir)?;
-        let builder = Cluster::builder(&dir.join("hosts")).members(&members);
-        let mut nemesis = Nemesis::new(network.prepare(builder)?, random);
-        nemesis.network = Some(network);
+        let scenario = Scenario::new().roles(&members).links(Links::Hosts(None));
+        let mut ensemble = scenario.seed(seed).stopped().prepare(dir)?;
         let (jaas, secret) = (dir.join("jaas.conf"), dir.join("secret"));
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
         let users = format!("Server {{\n  {module} required\n  user_{USER}=\"{PASSWORD}\";\n}};\n");
@@ -111,27 +108,27 @@ impl Site {
             jaas.display(),
             secret.display()
         );
-        let settings = prepare_hosts(&mut nemesis, dir)?;
+        let settings = prepare_hosts(&mut ensemble, dir)?;
         let lines = settings.iter().map(String::as_str).chain(logins.lines());
-        for member in &mut nemesis.cluster.members {
+        for member in &mut ensemble.cluster.members {
             let (roo, config) = (roo_binary().into(), member.config_file().into());
             member.command_line =
                 vec![production::OWN_SESSION.into(), roo, "server".into(), config];
         }
-        nemesis.cluster.launch(&Vec::from_iter(lines))?;
+        ensemble.cluster.launch(&Vec::from_iter(lines))?;
         let access = Access {
-            hosts: hosts(&nemesis.cluster.addresses()),
+            hosts: hosts(&ensemble.cluster.addresses()),
             options: Options::default().with_login(Login::scram_sha_256(USER, PASSWORD)),
         };
-        Self::new(nemesis, dir, access, false)
+        Self::new(ensemble, dir, access, false)
     }
 
-    fn new(mut nemesis: Nemesis, dir: &Path, access: Access, is_secure: bool) -> Result<Self> {
-        nemesis.await_complete()?;
+    fn new(mut ensemble: Ensemble, dir: &Path, access: Access, is_secure: bool) -> Result<Self> {
+        ensemble.await_complete()?;
         fs::create_dir(dir.join("bin"))?;
         symlink(fs::canonicalize(roo_binary())?, dir.join("bin/roo"))?;
         let site = Self {
-            nemesis,
+            ensemble,
             dir: dir.to_owned(),
             started: Instant::now(),
             writes: Vec::new(),
@@ -151,7 +148,7 @@ impl Site {
     }
 
     pub(super) fn network(&self) -> Result<&Network> {
-        self.nemesis.network.as_ref().context("no network")
+        self.ensemble.network()
     }
 
     pub(super) fn client_address(&self, server: usize) -> Result<&str> {
@@ -163,7 +160,7 @@ impl Site {
     }
 
     pub(super) fn config_file(&self, server: usize) -> PathBuf {
-        let member = &self.nemesis.cluster[server];
+        let member = &self.ensemble.cluster[server];
         match self.is_secure {
             true => member.data_dir().with_file_name("zoo.cfg"),
             false => member.config_file(),
@@ -187,7 +184,7 @@ impl Site {
 
     /// Ends all faults.
     pub(super) fn heal(&mut self) -> Result<()> {
-        for server in 0..self.nemesis.cluster.size() {
+        for server in 0..self.ensemble.cluster.size() {
             for fault in fs::read_dir(faults_dir(&self.dir, server))? {
                 fs::remove_file(fault?.path())?;
             }
@@ -195,7 +192,7 @@ impl Site {
         if self.unmounted_storage().exists() {
             fs::rename(self.unmounted_storage(), self.storage())?;
         }
-        self.nemesis.heal()
+        self.ensemble.heal()
     }
 
     /// Where the storage is while it's gone.
@@ -206,7 +203,7 @@ impl Site {
     /// Tries once to write this many bytes, in a new session with one server.
     pub(super) fn write(&mut self, server: usize, bytes: usize) -> Result<()> {
         let value =
-            Vec::from_iter((0..bytes).map(|_| self.nemesis.random.below(256).to_le_bytes()[0]));
+            Vec::from_iter((0..bytes).map(|_| self.ensemble.random.below(256).to_le_bytes()[0]));
         let version = self.with_client(server, async |client| {
             Ok(client.set(NODE, &value, Version::Any).await?.version)
         });
@@ -240,7 +237,7 @@ impl Site {
 
     /// A line in the operator's shell on a server's host.
     pub(super) fn command(&self, server: usize, line: &str) -> Result<Command> {
-        let id = self.nemesis.cluster[server].id;
+        let id = self.ensemble.cluster[server].id;
         let mut shell = Command::new(production::OWN_SESSION);
         let mut command = self
             .network()?
@@ -317,14 +314,14 @@ impl Site {
 
     /// The servers that are running and not frozen.
     pub(super) fn awake(&self) -> Vec<usize> {
-        let cluster = &self.nemesis.cluster;
+        let cluster = &self.ensemble.cluster;
         let is_awake = |server: &usize| cluster[*server].running().is_ok_and(|it| !it.is_frozen());
         (0..cluster.size()).filter(is_awake).collect()
     }
 
     /// The servers that vote. The observer comes after them.
     pub(super) fn voters(&self) -> Range<usize> {
-        0..self.nemesis.cluster.size() - 1
+        0..self.ensemble.cluster.size() - 1
     }
 }
 
@@ -333,11 +330,11 @@ fn faults_dir(dir: &Path, server: usize) -> PathBuf {
 }
 
 /// Prepares the faults of links, disks and the storage. Returns the settings of all servers.
-fn prepare_hosts(nemesis: &mut Nemesis, dir: &Path) -> Result<Vec<String>> {
-    let network = nemesis.network.as_ref().context("no network")?;
+fn prepare_hosts(ensemble: &mut Ensemble, dir: &Path) -> Result<Vec<String>> {
+    let network = ensemble.network.as_ref().context("no network")?;
     network.set_throttled_rate(SLOW_KBIT_PER_SECOND)?;
     let (library, storage) = (failing_library(dir)?, dir.join("storage"));
-    for (server, member) in nemesis.cluster.members.iter_mut().enumerate() {
+    for (server, member) in ensemble.cluster.members.iter_mut().enumerate() {
         fs::create_dir_all(faults_dir(dir, server))?;
         member.environment.extend([
             ("LD_PRELOAD", library.clone().into()),

@@ -1,4 +1,5 @@
-//! The faults. Each function injects one, ends it, and leaves an ensemble that must recover.
+//! Faults with random targets and times. Each function injects one, ends it, and leaves an ensemble that
+//! must recover. Faults of links need proxies or hosts.
 
 mod disks;
 mod links;
@@ -6,41 +7,40 @@ mod links;
 use std::time::Duration;
 
 use anyhow::Result;
-use roo_testkit::cluster::{Cluster, Member};
+use roo_testkit::cluster::Member;
 use roo_testkit::proxy::Proxy;
-use roo_testkit::random::Random;
 use roo_testkit::servers::pause;
 
+use super::Ensemble;
 use super::roles::{self, Roles};
-use crate::network::Network;
-use disks::Disk;
-pub(super) use links::LinkFault;
+pub(super) use disks::Disk;
+pub(crate) use links::LinkFault;
 
 /// A fault's name, and the function that injects it.
-pub(super) type Fault = (&'static str, fn(&mut Nemesis) -> Result<()>);
+pub(crate) type Fault = (&'static str, fn(&mut Ensemble) -> Result<()>);
 
 /// All faults; each run goes through them repeatedly in random order.
-pub(super) const FAULTS: &[Fault] = &[
-    ("kill the leader", |it| it.at_leader(Nemesis::kill)),
-    ("kill a follower", |it| it.at_follower(Nemesis::kill)),
-    ("kill any two in a row", Nemesis::kill_two),
-    ("kill all", Nemesis::kill_all),
-    ("kill three leaders in a row", Nemesis::kill_leaders),
+pub(crate) const FAULTS: &[Fault] = &[
+    ("kill the leader", |it| it.at_leader(Ensemble::kill)),
+    ("kill a follower", |it| it.at_follower(Ensemble::kill)),
+    ("kill any two in a row", Ensemble::kill_two),
+    ("kill all", Ensemble::kill_all),
+    ("kill three leaders in a row", Ensemble::kill_leaders),
     (
         "kill a follower that returns, then the leader",
-        Nemesis::kill_during_return,
+        Ensemble::kill_during_return,
     ),
-    ("freeze the leader", |it| it.at_leader(Nemesis::freeze)),
-    ("freeze a follower", |it| it.at_follower(Nemesis::freeze)),
-    ("freeze all for a moment", Nemesis::freeze_all),
-    ("cut the leader off", |it| it.at_leader(Nemesis::cut_off)),
-    ("cut a follower off", |it| it.at_follower(Nemesis::cut_off)),
+    ("freeze the leader", |it| it.at_leader(Ensemble::freeze)),
+    ("freeze a follower", |it| it.at_follower(Ensemble::freeze)),
+    ("freeze all for a moment", Ensemble::freeze_all),
+    ("cut the leader off", |it| it.at_leader(Ensemble::cut_off)),
+    ("cut a follower off", |it| it.at_follower(Ensemble::cut_off)),
     ("cut one pair", |it| it.cut_pair(500, 4_000)),
-    ("cut and heal again and again", Nemesis::flap),
+    ("cut and heal again and again", Ensemble::flap),
     ("stall the leader's links", |it| {
-        it.at_leader(Nemesis::stall)
+        it.at_leader(Ensemble::stall)
     }),
-    ("stall one link in one direction", Nemesis::stall_one),
+    ("stall one link in one direction", Ensemble::stall_one),
     ("cut single connections", |it| it.at_connections(Proxy::cut)),
     ("stall single connections", |it| {
         it.at_connections(Proxy::stall)
@@ -48,10 +48,10 @@ pub(super) const FAULTS: &[Fault] = &[
     ("slow single connections", |it| {
         it.at_connections(|proxy| proxy.slow(Duration::from_millis(150)))
     }),
-    ("slow links", Nemesis::slow_links),
-    ("slow links, and kill the leader", Nemesis::slow_and_kill),
-    ("empty a follower", |it| it.at_follower(Nemesis::empty)),
-    ("empty the leader", Nemesis::empty_leader),
+    ("slow links", Ensemble::slow_links),
+    ("slow links, and kill the leader", Ensemble::slow_and_kill),
+    ("empty a follower", |it| it.at_follower(Ensemble::empty)),
+    ("empty the leader", Ensemble::empty_leader),
     ("disk: kill a server and damage a file", |it| {
         it.at_disk(disks::damage_file)
     }),
@@ -64,57 +64,36 @@ pub(super) const FAULTS: &[Fault] = &[
     ("disk: restart a server and fill its disk", |it| {
         it.at_disk(disks::fill_disk)
     }),
-    ("restart one after the other", Nemesis::rolling_restart),
+    ("restart one after the other", Ensemble::rolling_restart),
 ];
 
-/// A fault that only long runs have, because it needs [`Nemesis::prepare_stalls`].
-pub(super) const STALL_DISK: Fault = ("disk: stall its syncs", |it| it.at_disk(disks::stall));
+/// A fault that only long runs have, because it needs [`Ensemble::prepare_stalls`].
+pub(crate) const STALL_DISK: Fault = ("disk: stall its syncs", |it| it.at_disk(disks::stall));
 
 /// Whether the fault with this name ends a server's process.
-pub(super) fn ends_processes(name: &str) -> bool {
+pub(crate) fn ends_processes(name: &str) -> bool {
     ["kill", "empty", "restart"]
         .iter()
         .any(|verb| name.contains(verb))
 }
 
 /// A fault of the server with this index.
-type ServerFault = fn(&mut Nemesis, usize) -> Result<()>;
+type ServerFault = fn(&mut Ensemble, usize) -> Result<()>;
 
-/// Injects faults into a cluster whose servers are connected through proxies, or through `network`.
-pub(super) struct Nemesis {
-    pub(super) cluster: Cluster,
-    pub(super) random: Random,
-    pub(super) network: Option<Network>,
-    /// Whether no process may end any more.
-    pub(super) keeps_processes: bool,
-    disks: Vec<Disk>,
-}
-
-impl Nemesis {
-    pub(super) fn new(cluster: Cluster, random: Random) -> Self {
-        let disks = vec![Disk::default(); cluster.size()];
-        Self {
-            cluster,
-            random,
-            network: None,
-            keeps_processes: false,
-            disks,
-        }
-    }
-
+impl Ensemble {
     /// Waits until all servers follow one leader.
-    pub(super) fn await_complete(&mut self) -> Result<Roles> {
+    pub(crate) fn await_complete(&mut self) -> Result<Roles> {
         roles::await_complete(&mut self.cluster)
     }
 
     /// Ends all faults except those of disks.
-    pub(super) fn heal(&mut self) -> Result<()> {
+    pub(crate) fn heal(&mut self) -> Result<()> {
         self.heal_links()?;
         self.cluster.running().try_for_each(Member::thaw)?;
         self.cluster.restart_all()
     }
 
-    pub(super) fn wait(&mut self, low_ms: u64, high_ms: u64) {
+    pub(crate) fn wait(&mut self, low_ms: u64, high_ms: u64) {
         pause(Duration::from_millis(self.random.between(low_ms, high_ms)));
     }
 

@@ -1,25 +1,21 @@
-//! Compares what the servers of an ensemble know: nodes, sessions, owners of ephemeral nodes, and
-//! digests.
+//! Compares what the servers of an ensemble know: nodes, sessions, and owners of ephemeral nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use roo_testkit::cluster::{Cluster, Member};
+use anyhow::{Context, Result, bail, ensure};
+use roo_testkit::cluster::Member;
 use roo_testkit::servers::four_letter_word;
-use roo_testkit::wait::Wait;
 use roo_testkit::wire::{self, Client, ConnectRequest, Decoder, Encoder, Reply, Stat, op};
 
-use super::identities::USER;
-use super::logs;
-use crate::digests;
+use super::SETTLE_WAIT;
 
-/// How long servers may take to apply the last transactions.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Name and password of the user who reads the nodes.
+pub(crate) const USER: &str = "e2e:secret";
 
-/// Its times are those at which the server was started.
-const CONFIG: &str = "/zookeeper/config";
+/// Its times are those at which the server was started, and only a superuser can read its children.
+pub(super) const CONFIG: &str = "/zookeeper/config";
 
 /// Nodes that are read at once.
 const BATCH: usize = 100;
@@ -27,50 +23,63 @@ const BATCH: usize = 100;
 /// Differences that are shown.
 const SHOWN: usize = 6;
 
-/// What a server knows: text by path or session.
-pub(crate) type ServerState = BTreeMap<String, String>;
+/// A server's nodes, by their paths.
+pub(crate) type Tree = BTreeMap<String, Node>;
 
-/// Waits until all servers know the same, and returns the number of nodes.
-pub(super) fn await_equal(cluster: &Cluster) -> Result<usize> {
-    let nodes = await_same(cluster, "nodes", walk)?;
-    // Each walk opens and closes a session, which a slow server may still list. So the sessions are
-    // compared afterwards, without further walks.
-    await_same(cluster, "sessions", |server| {
-        Ok(sessions(&four_letter_word(server, "dump")?))
-    })?;
-    let members = cluster.members.iter();
-    let exact = members.filter(|member| !logs::may_have_applied_twice(member));
-    digests::agree(&exact.map(Member::address).collect::<Vec<_>>(), 0)?;
-    Ok(nodes.first().map_or(0, |(_, nodes)| nodes.len()))
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Node {
+    /// With escapes for other bytes than printable ASCII.
+    pub(crate) data: String,
+    pub(crate) version: i32,
+    pub(crate) mzxid: i64,
+    /// The ACL and the whole stat, and whether the data is null.
+    pub(crate) details: String,
 }
 
-/// Waits until `ask` returns the same for all servers.
-fn await_same(
-    cluster: &Cluster,
+/// Waits until the servers have the same sessions, and the same nodes among those that are compared.
+/// Returns these nodes.
+pub(super) fn await_equal(servers: &[&Member], is_compared: impl Fn(&str) -> bool) -> Result<Tree> {
+    let nodes = await_same(servers, "nodes", |server| {
+        let mut tree = walk(server)?;
+        tree.retain(|path, _| is_compared(path));
+        Ok(tree)
+    })?;
+    // Each walk opens and closes a session, which a slow server may still list. So the sessions are
+    // compared afterwards, without further walks.
+    await_same(servers, "sessions", |server| {
+        let dump = four_letter_word(server, "dump")?;
+        ensure!(dump.starts_with("SessionTracker dump:"), "{dump}");
+        Ok(sessions(&dump))
+    })?;
+    Ok(nodes)
+}
+
+/// Waits until `ask` returns the same for all servers, and returns that.
+fn await_same<T: Debug + PartialEq>(
+    servers: &[&Member],
     what: &str,
-    ask: impl Fn(SocketAddr) -> Result<ServerState>,
-) -> Result<Vec<(u16, ServerState)>> {
-    Wait::at_most(APPLY_TIMEOUT).poll(&format!("all servers have the same {what}"), || {
-        let known = known_by_all(cluster, &ask)?;
-        Ok(difference(&known).map_or(Ok(known), Err))
+    ask: impl Fn(SocketAddr) -> Result<BTreeMap<String, T>>,
+) -> Result<BTreeMap<String, T>> {
+    let ask = |it: &&Member| {
+        Ok((
+            it.id,
+            ask(it.address()).context(format!("server {}", it.id))?,
+        ))
+    };
+    // A node can disappear during a walk, because its session expires.
+    SETTLE_WAIT.until_ok(&format!("all servers have the same {what}"), || {
+        let mut known = servers.iter().map(ask).collect::<Result<Vec<_>>>()?;
+        match difference(&known) {
+            Some(difference) => bail!(difference),
+            None => Ok(known.swap_remove(0).1),
+        }
     })
 }
 
-fn known_by_all(
-    cluster: &Cluster,
-    ask: impl Fn(SocketAddr) -> Result<ServerState>,
-) -> Result<Vec<(u16, ServerState)>> {
-    let members = cluster.members.iter();
-    members
-        .map(|member| {
-            let known = ask(member.address()).with_context(|| format!("server {}", member.id))?;
-            Ok((member.id, known))
-        })
-        .collect()
-}
-
 /// The first differences between the first server and another.
-pub(crate) fn difference(known: &[(u16, ServerState)]) -> Option<String> {
+pub(crate) fn difference<T: Debug + PartialEq>(
+    known: &[(u16, BTreeMap<String, T>)],
+) -> Option<String> {
     let ((first, expected), others) = known.split_first()?;
     let (id, found) = others.iter().find(|(_, found)| found != expected)?;
     let all: BTreeSet<&String> = expected.keys().chain(found.keys()).collect();
@@ -87,12 +96,12 @@ pub(crate) fn difference(known: &[(u16, ServerState)]) -> Option<String> {
 }
 
 /// Reads all nodes of a server.
-pub(crate) fn walk(server: SocketAddr) -> Result<ServerState> {
+pub(crate) fn walk(server: SocketAddr) -> Result<Tree> {
     let mut client = Client::connect(server, &ConnectRequest::default())?;
     let user = Encoder::new().int(0).text("digest").text(USER);
     client.call(-4, op::AUTH, &user.0)?;
     client.call(1, op::SYNC, &Encoder::new().text("/").0)?;
-    let mut nodes = ServerState::new();
+    let mut nodes = Tree::new();
     let mut paths = vec!["/".to_owned()];
     while !paths.is_empty() {
         let batch = paths.split_off(paths.len().saturating_sub(BATCH));
@@ -108,6 +117,9 @@ pub(crate) fn walk(server: SocketAddr) -> Result<ServerState> {
                 client.reply_to(4)?,
             ];
             nodes.insert(path.clone(), node(&path, &data, &acl)?);
+            if path == CONFIG {
+                continue;
+            }
             let mut r = Decoder(&children.body);
             for _ in 0..r.int()? {
                 paths.push(format!("{}/{}", path.trim_end_matches('/'), r.text()?));
@@ -118,28 +130,28 @@ pub(crate) fn walk(server: SocketAddr) -> Result<ServerState> {
     Ok(nodes)
 }
 
-/// A node's data, stat and ACL as text.
-fn node(path: &str, data: &Reply, acl: &Reply) -> Result<String> {
+fn node(path: &str, data: &Reply, acl: &Reply) -> Result<Node> {
     if data.error != 0 || acl.error != 0 {
         bail!("{path} cannot be read: {}, {}", data.error, acl.error);
     }
     let mut r = Decoder(&data.body);
-    let content = match r.buffer()? {
-        None => "null".to_owned(),
-        Some(bytes) => format!("\"{}\"", bytes.escape_ascii()),
-    };
-    let stat = format!("{:x?}", Stat::read(&mut r)?);
+    let content = r.buffer()?;
+    let stat = Some(Stat::read(&mut r)?).filter(|_| path != CONFIG);
     let mut r = Decoder(&acl.body);
     let entries = (0..r.int()?)
         .map(|_| Ok(format!("{}:{}:{}", r.int()?, r.text()?, r.text()?)))
         .collect::<Result<Vec<String>>>()?;
-    let stat = if path == CONFIG { "" } else { &stat };
-    Ok(format!("{content} {entries:?} {stat}"))
+    Ok(Node {
+        data: content.unwrap_or_default().escape_ascii().to_string(),
+        version: stat.map_or(0, |it| it.version),
+        mzxid: stat.map_or(0, |it| it.mzxid),
+        details: format!("{entries:?} {stat:x?}, null: {}", content.is_none()),
+    })
 }
 
 /// The sessions in the answer to `dump`, and the ephemeral nodes of each. The leader lists sessions
 /// in another form than the learners, and without timeouts.
-fn sessions(dump: &str) -> ServerState {
+fn sessions(dump: &str) -> BTreeMap<String, String> {
     let (tracker, rest) = dump
         .split_once("ephemeral nodes dump:")
         .unwrap_or((dump, ""));
@@ -147,7 +159,7 @@ fn sessions(dump: &str) -> ServerState {
     let ids = tracker
         .split_whitespace()
         .filter(|word| word.starts_with("0x"));
-    let mut known: ServerState = ids.map(|id| (id.to_owned(), String::new())).collect();
+    let mut known: BTreeMap<_, _> = ids.map(|id| (id.to_owned(), String::new())).collect();
     let mut owner = String::new();
     let mut paths: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
     for line in ephemerals.lines() {
@@ -186,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_difference_names_both_servers() {
-        let known = |text: &str| ServerState::from([("/a".to_owned(), text.to_owned())]);
+        let known = |text: &str| BTreeMap::from([("/a".to_owned(), text.to_owned())]);
         let same = [(1, known("x")), (2, known("x"))];
         assert_eq!(difference(&same), None);
         let text = difference(&[(1, known("x")), (2, known("x")), (3, known("y"))]);

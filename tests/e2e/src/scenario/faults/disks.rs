@@ -9,8 +9,8 @@ use anyhow::{Context, Result, ensure};
 use roo_testkit::disk::{Damage, HEADER, copy_dir, failing_library, files_by_zxid, used_length};
 use roo_testkit::random::Random;
 
-use super::{Nemesis, ServerFault};
-use crate::chaos::roles::{RECOVERY_WAIT, Roles};
+use super::{Ensemble, ServerFault};
+use crate::scenario::roles::{RECOVERY_WAIT, Roles};
 
 /// A disk is replaced after this many faults, since a server gives up after ten findings in an hour.
 const FAULTS_PER_DISK: u32 = 4;
@@ -27,14 +27,21 @@ const SMALL_FILES: [&str; 4] = [
 
 /// The history of a server's disk.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk {
+pub(crate) struct Disk {
     /// The number of faults since the disk was last emptied.
     pub(super) faults: u32,
     /// The parts of the log that were written while the disk had a fault.
     faulty_periods: Vec<Range<usize>>,
 }
 
-impl Nemesis {
+impl Disk {
+    /// Whether it has ever had a fault.
+    pub(crate) const fn has_failed(&self) -> bool {
+        !self.faulty_periods.is_empty()
+    }
+}
+
+impl Ensemble {
     /// Causes a fault at one of our servers, the leader in every second case, and waits until it has
     /// recovered. Until then, it may log errors.
     pub(super) fn at_disk(&mut self, fault: ServerFault) -> Result<()> {
@@ -59,9 +66,9 @@ impl Nemesis {
     }
 
     /// Lets all servers start with a library that can stall their disks. It gets a directory of its
-    /// own in `dir`, because [`fill_disk`] compiles it again.
-    pub(crate) fn prepare_stalls(&mut self, dir: &Path) -> Result<()> {
-        let dir = dir.join("stalls");
+    /// own, because [`fill_disk`] compiles it again.
+    pub(crate) fn prepare_stalls(&mut self) -> Result<()> {
+        let dir = self.dir.join("stalls");
         fs::create_dir_all(&dir)?;
         let library = failing_library(&dir)?;
         for member in &mut self.cluster.members {
@@ -95,62 +102,62 @@ fn a_needed_file(data_dir: &Path, random: &mut Random) -> Result<PathBuf> {
     Ok(newest.unwrap_or_else(|| data_dir.join(SMALL_FILES[0])))
 }
 
-pub(super) fn damage_file(nemesis: &mut Nemesis, server: usize) -> Result<()> {
-    nemesis.cluster[server].kill()?;
-    let path = a_needed_file(nemesis.cluster[server].data_dir(), &mut nemesis.random)?;
+pub(super) fn damage_file(ensemble: &mut Ensemble, server: usize) -> Result<()> {
+    ensemble.cluster[server].kill()?;
+    let path = a_needed_file(ensemble.cluster[server].data_dir(), &mut ensemble.random)?;
     let length = used_length(&fs::read(&path)?);
-    let at = nemesis.random.below(length);
-    match nemesis.random.below(4) {
+    let at = ensemble.random.below(length);
+    match ensemble.random.below(4) {
         0 if length > 0 => Damage::FlippedBit(at).apply(&path)?,
         1 => Damage::ZeroedBlock(at).apply(&path)?,
         2 => Damage::Cut(at).apply(&path)?,
         _ => fs::remove_file(&path)?,
     }
-    nemesis.wait(0, 1_000);
-    nemesis.cluster[server].restart()
+    ensemble.wait(0, 1_000);
+    ensemble.cluster[server].restart()
 }
 
 /// Flips a bit in a finished file of a running server, whose scrubbing must move that file aside.
-pub(super) fn flip_bit(nemesis: &mut Nemesis, server: usize) -> Result<()> {
+pub(super) fn flip_bit(ensemble: &mut Ensemble, server: usize) -> Result<()> {
     // Otherwise, the server might purge the file first.
-    nemesis.cluster[server].freeze()?;
-    let data_dir = nemesis.cluster[server].data_dir();
+    ensemble.cluster[server].freeze()?;
+    let data_dir = ensemble.cluster[server].data_dir();
     let log = files_by_zxid(data_dir, "log")?.into_iter().nth_back(1);
     let snapshot = files_by_zxid(data_dir, "snapshot")?.pop();
-    let path = log.filter(|_| nemesis.random.one_in(2)).or(snapshot);
+    let path = log.filter(|_| ensemble.random.one_in(2)).or(snapshot);
     let path = path.context("the server has no snapshot")?;
     let length = used_length(&fs::read(&path)?);
     // Nothing depends on the version and database id in the header.
-    let at = HEADER + nemesis.random.below(length.saturating_sub(HEADER));
+    let at = HEADER + ensemble.random.below(length.saturating_sub(HEADER));
     Damage::FlippedBit(at).apply(&path)?;
-    nemesis.cluster[server].thaw()?;
+    ensemble.cluster[server].thaw()?;
     let what = format!("the damage at {at} of {} is found", path.display());
-    RECOVERY_WAIT.until(&what, || nemesis.cluster.check().map(|()| !path.exists()))
+    RECOVERY_WAIT.until(&what, || ensemble.cluster.check().map(|()| !path.exists()))
 }
 
-pub(super) fn stall(nemesis: &mut Nemesis, server: usize) -> Result<()> {
-    let stalled = nemesis.cluster[server].data_dir().with_extension(STALLED);
+pub(super) fn stall(ensemble: &mut Ensemble, server: usize) -> Result<()> {
+    let stalled = ensemble.cluster[server].data_dir().with_extension(STALLED);
     fs::write(&stalled, "")?;
-    nemesis.wait(500, 2_500);
+    ensemble.wait(500, 2_500);
     Ok(fs::remove_file(&stalled)?)
 }
 
-pub(super) fn restore_old_copy(nemesis: &mut Nemesis, server: usize) -> Result<()> {
-    let data_dir = nemesis.cluster[server].data_dir().to_owned();
+pub(super) fn restore_old_copy(ensemble: &mut Ensemble, server: usize) -> Result<()> {
+    let data_dir = ensemble.cluster[server].data_dir().to_owned();
     let copy = data_dir.with_extension("copy");
-    nemesis.cluster[server].freeze()?;
+    ensemble.cluster[server].freeze()?;
     copy_dir(&data_dir, &copy)?;
-    nemesis.cluster[server].thaw()?;
-    nemesis.wait(200, 2_000);
-    nemesis.cluster[server].kill()?;
+    ensemble.cluster[server].thaw()?;
+    ensemble.wait(200, 2_000);
+    ensemble.cluster[server].kill()?;
     fs::remove_dir_all(&data_dir)?;
     fs::rename(&copy, &data_dir)?;
-    nemesis.cluster[server].restart()
+    ensemble.cluster[server].restart()
 }
 
 /// Fills the disk of a running server, which must then end.
-pub(super) fn fill_disk(nemesis: &mut Nemesis, server: usize) -> Result<()> {
-    let data_dir = nemesis.cluster[server].data_dir().to_owned();
+pub(super) fn fill_disk(ensemble: &mut Ensemble, server: usize) -> Result<()> {
+    let data_dir = ensemble.cluster[server].data_dir().to_owned();
     let library = failing_library(data_dir.parent().context("no directory")?)?;
     let full = data_dir.with_extension("full");
     let environment = [
@@ -159,14 +166,14 @@ pub(super) fn fill_disk(nemesis: &mut Nemesis, server: usize) -> Result<()> {
         ("FAULT_FROM", full.clone().into()),
         ("FAULT_PATH", data_dir.join("").into()),
     ];
-    nemesis.cluster[server].kill()?;
-    nemesis.cluster[server].restart_with(&environment)?;
-    nemesis.await_complete()?;
-    nemesis.wait(0, 500);
+    ensemble.cluster[server].kill()?;
+    ensemble.cluster[server].restart_with(&environment)?;
+    ensemble.await_complete()?;
+    ensemble.wait(0, 500);
     fs::write(&full, "")?;
-    let status = nemesis.cluster[server].server()?.await_end()?;
-    nemesis.cluster[server].kill()?;
+    let status = ensemble.cluster[server].server()?.await_end()?;
+    ensemble.cluster[server].kill()?;
     ensure!(status.code() == Some(1), "it has ended with {status}");
     fs::remove_file(&full)?;
-    nemesis.cluster[server].restart()
+    ensemble.cluster[server].restart()
 }

@@ -9,27 +9,27 @@ use roo_testkit::wait::Wait;
 
 /// How long the ensemble may take to recover after the last fault. It's generous, since the machine
 /// may be busy.
-pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
-pub(super) const RECOVERY_WAIT: Wait = Wait::at_most(RECOVERY_TIMEOUT);
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const RECOVERY_WAIT: Wait = Wait::at_most(RECOVERY_TIMEOUT);
 
 /// Timeout for four-letter words. A server may be cut off or busy.
 const WORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The indices of the servers with a role.
 #[derive(Debug)]
-pub(super) struct Roles {
-    pub(super) leader: usize,
+pub(crate) struct Roles {
+    pub(crate) leader: usize,
     /// Servers that follow the leader in its epoch.
-    pub(super) followers: Vec<usize>,
+    pub(crate) followers: Vec<usize>,
 }
 
 /// Waits until there is a leader with a quorum and returns its index.
-pub(super) fn await_leader(cluster: &mut Cluster) -> Result<usize> {
+pub(crate) fn await_leader(cluster: &mut Cluster) -> Result<usize> {
     Ok(await_followers(cluster, cluster.size() / 2)?.leader)
 }
 
 /// Waits until all servers follow one leader.
-pub(super) fn await_complete(cluster: &mut Cluster) -> Result<Roles> {
+pub(crate) fn await_complete(cluster: &mut Cluster) -> Result<Roles> {
     await_followers(cluster, cluster.size() - 1)
 }
 

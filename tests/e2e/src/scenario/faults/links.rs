@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use roo_testkit::proxy::Proxy;
 
-use super::{Nemesis, Roles};
+use super::{Ensemble, Roles};
 use crate::network::Network;
 
 /// A follower has up to this many connections to its leader, of which two make up its link.
@@ -18,7 +18,7 @@ pub(crate) enum LinkFault {
     StallOneWay,
 }
 
-impl Nemesis {
+impl Ensemble {
     pub(super) fn break_link(&self, one: usize, other: usize, fault: LinkFault) -> Result<()> {
         if let Some(network) = &self.network {
             let (one, other) = (

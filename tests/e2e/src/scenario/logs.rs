@@ -1,13 +1,15 @@
 //! Looks for complaints in the servers' logs.
 
-use anyhow::{Result, ensure};
-use roo_testkit::cluster::{Cluster, Member};
+use roo_testkit::cluster::Member;
 
-/// Whether a scenario ends servers or connections.
+/// The errors that the servers of a scenario may log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Faults {
-    No,
-    Yes,
+pub(crate) enum Errors {
+    None,
+    /// Those that Apache's servers log after other servers or connections have ended.
+    AfterFaults,
+    /// The scenario gives the servers reasons to complain.
+    AllButPanics,
 }
 
 /// What Apache's servers say below an error about a connection whose other end has gone.
@@ -55,45 +57,15 @@ pub(super) fn may_have_applied_twice(member: &Member) -> bool {
     signs.iter().any(|sign| log.contains(sign))
 }
 
-/// Checks that no server has logged an error. Returns how many lost connections were logged as
-/// errors; there may be some if servers were killed.
-pub(crate) fn check_logs(cluster: &Cluster, faults: Faults) -> Result<usize> {
-    let mut lost = 0;
-    let mut complaints = Vec::new();
-    for member in &cluster.members {
-        let log = member.output();
-        let (losses, errors) = match faults {
-            Faults::Yes => after_faults(&log),
-            Faults::No => (0, errors(&log).concat()),
-        };
-        lost += losses;
-        complaints.extend(
-            errors
-                .iter()
-                .map(|error| format!("server {}: {error}", member.id)),
-        );
-    }
-    ensure!(
-        complaints.is_empty(),
-        "{} errors in the logs:\n{}",
-        complaints.len(),
-        complaints.join("\n")
-    );
-    Ok(lost)
-}
-
-/// The number of transactions whose digest was wrong, by server.
-pub(super) fn wrong_digests(cluster: &Cluster) -> Vec<Option<String>> {
-    let count = |member: &Member| member.metric("zk_digest_mismatches_count");
-    cluster.members.iter().map(count).collect()
-}
-
-/// The number of lost connections that a server has logged as errors, and its errors that faults
-/// don't explain.
-pub(crate) fn after_faults(log: &str) -> (usize, Vec<String>) {
+/// The errors in a log that aren't `allowed`.
+pub(super) fn unexpected(log: &str, allowed: Errors) -> Vec<String> {
     let [losses, mut others] = errors(log);
-    others.retain(|error| !USUAL.iter().any(|usual| error.contains(usual)));
-    (losses.len(), others)
+    match allowed {
+        Errors::None => others.extend(losses),
+        Errors::AfterFaults => others.retain(|it| !USUAL.iter().any(|usual| it.contains(usual))),
+        Errors::AllButPanics => others.retain(|it| it.contains("panicked")),
+    }
+    others
 }
 
 /// The errors about lost connections, and all others.

@@ -1,0 +1,94 @@
+//! Chooses leaders and learners of each kind.
+
+use anyhow::{Result, ensure};
+use roo_testkit::cluster::Role;
+
+use crate::scenario::{Ensemble, step};
+
+impl Ensemble {
+    fn voters(&self) -> Vec<usize> {
+        let votes = |server: &usize| self.cluster[*server].role == Role::Participant;
+        self.servers().filter(votes).collect()
+    }
+
+    /// One voter of each kind.
+    pub(super) fn candidates(&self) -> Vec<usize> {
+        self.one_of_each_kind(self.voters())
+    }
+
+    /// One follower of each kind, and one observer of each kind.
+    pub(super) fn learners(&self, leader: usize) -> Vec<usize> {
+        let (voters, observers): (Vec<usize>, Vec<usize>) = self
+            .servers()
+            .filter(|server| *server != leader)
+            .partition(|server| self.cluster[*server].role == Role::Participant);
+        let mut learners = self.one_of_each_kind(voters);
+        learners.extend(self.one_of_each_kind(observers));
+        learners
+    }
+
+    fn one_of_each_kind(&self, servers: Vec<usize>) -> Vec<usize> {
+        let mut found: Vec<usize> = Vec::new();
+        for server in servers {
+            let kind = self.cluster[server].kind();
+            let is_new = |one: &usize| self.cluster[*one].kind() != kind;
+            if found.iter().all(is_new) {
+                found.push(server);
+            }
+        }
+        found
+    }
+
+    /// Makes a voter the leader. The others then lack a transaction that only it has, which decides
+    /// the election whatever their numbers are.
+    pub(super) fn lead(&mut self, wanted: usize) -> Result<()> {
+        if self.settle()? == wanted {
+            return Ok(());
+        }
+        let mut ahead = self.voters();
+        ahead.retain(|server| *server != wanted);
+        let behind = ahead.split_off(ahead.len() / 2);
+        for server in &behind {
+            self.cluster[*server].kill()?;
+        }
+        // A refused write is a transaction, too. Without it, there would be none if sessions are local.
+        let mut session = self.open(wanted)?;
+        session.try_create("/", b"")?;
+        session.close()?;
+        for server in &ahead {
+            self.cluster[*server].kill()?;
+        }
+        for server in behind {
+            self.cluster[server].restart()?;
+        }
+        let leader = self.settle()?;
+        ensure!(
+            leader == wanted,
+            "{} leads, though {} has newer data",
+            self.name(leader),
+            self.name(wanted)
+        );
+        for server in ahead {
+            self.cluster[server].restart()?;
+        }
+        self.settle()?;
+        Ok(())
+    }
+
+    /// Runs a step for each server under a leader of each kind. `act` gets the indices of the leader
+    /// and the server.
+    pub(super) fn under_each_leader(
+        &mut self,
+        what: &str,
+        act: impl Fn(&Self, usize, usize) -> Result<()>,
+    ) -> Result<()> {
+        for leader in self.candidates() {
+            self.lead(leader)?;
+            for server in self.servers() {
+                let names = format!("{}, {} leads", self.name(server), self.name(leader));
+                step(&format!("{what} {names}"), || act(self, leader, server))?;
+            }
+        }
+        Ok(())
+    }
+}
