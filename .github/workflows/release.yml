@@ -13,7 +13,6 @@ permissions:
 concurrency: release
 
 env:
-  CARGO_INCREMENTAL: 0
   RELEASE_REGISTRY: ghcr.io/${{ github.repository_owner }}
 
 jobs:

@@ -126,7 +126,10 @@ fn interrupted_pulls_leave_complete_sets() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+#[cfg_attr(
+    not(all(target_os = "linux", feature = "full")),
+    ignore = "slow, and needs LD_PRELOAD"
+)]
 fn interrupted_first_pulls_leave_a_complete_set_or_none() {
     let faults = Faults::new();
     faults.populate("new");
@@ -148,7 +151,10 @@ fn interrupted_first_pulls_leave_a_complete_set_or_none() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+#[cfg_attr(
+    not(all(target_os = "linux", feature = "full")),
+    ignore = "slow, and needs LD_PRELOAD"
+)]
 fn interrupted_pulls_leave_complete_plain_files() {
     let faults = Faults::new();
     faults.populate("old");

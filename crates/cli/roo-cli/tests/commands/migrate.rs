@@ -86,6 +86,7 @@ fn a_part_of_the_tree_does_not_pass_for_the_whole() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "slow")]
 fn a_large_tree_is_only_read_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let servers = cluster(dir.path(), 3, &[NO_HASH]);

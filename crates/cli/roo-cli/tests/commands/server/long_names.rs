@@ -14,6 +14,7 @@ fn peak_mb(server: &Server) -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "slow")]
 fn a_session_below_a_long_name_ends_and_is_replayed_in_little_memory() {
     // The second start also loads most of the nodes from a snapshot.
     let (dir, server) = standalone(

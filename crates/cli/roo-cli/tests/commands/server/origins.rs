@@ -134,6 +134,7 @@ fn outlive_lineage(dir: &Path, list: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "slow")]
 fn replaced_files_are_purged_before_they_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let lines = "snapCount=2\npreAllocSize=64\nautopurge.purgeInterval=1\nforceSnapshotSync=true\n";

@@ -102,6 +102,7 @@ fn a_standalone_server_that_has_gone_back_in_time_begins_a_new_backup() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "slow")]
 fn a_standalone_server_continues_its_backup_after_a_stop_a_crash_and_as_an_ensemble() {
     let dir = tempfile::tempdir().unwrap();
     let (backup, home) = (dir.path().join("backup"), dir.path().join("alone"));
@@ -176,6 +177,7 @@ fn an_ensemble_keeps_its_lease_under_a_new_leader() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "full"), ignore = "slow")]
 fn a_clone_of_a_clone_recognises_productions_backup_under_another_name() {
     let dir = tempfile::tempdir().unwrap();
     let [backup, own, alias] = ["backup", "own", "alias"].map(|it| dir.path().join(it));
