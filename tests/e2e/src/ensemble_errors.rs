@@ -122,9 +122,9 @@ fn refused(ensemble: &mut Ensemble, texts: &[&str], code: i32) -> Result<()> {
 
 fn wrong_my_id(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     serve(ensemble, list, &[])?;
-    start_wrong(ensemble, 7, &list, &[])?;
+    start_wrong(ensemble, 7, list, &[])?;
     refused(ensemble, &["myid", "7", "1, 2, 3"], 1)?;
-    start_wrong(ensemble, 3, &list, &["id=2"])?;
+    start_wrong(ensemble, 3, list, &["id=2"])?;
     refused(ensemble, &["myid", "id=2"], 2)?;
     // Use the id of a server on another host, whose address isn't local.
     let mut elsewhere = without(list, "server.1");
@@ -139,7 +139,7 @@ fn wrong_my_id(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     fs::remove_dir_all(&dir)?;
     fs::create_dir_all(&dir)?;
     fs::write(dir.join("version-2"), "")?;
-    start_wrong(ensemble, 3, &list, &[])?;
+    start_wrong(ensemble, 3, list, &[])?;
     refused(ensemble, &["version-2"], 3)
 }
 
@@ -185,10 +185,10 @@ fn copied_directory(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     output_of(Command::new("cp").arg("-rT").args([&from, &to]))?;
     // The operator doesn't correct `myid`. On this machine, the ports of server 2 are in use.
     let port = format!("clientPort={}", ensemble.cluster[1].address().port());
-    start_wrong(ensemble, 2, &list, &[&port])?;
+    start_wrong(ensemble, 2, list, &[&port])?;
     refused(ensemble, &["cannot listen", "another"], 1)?;
     // With the correct `myid`, the copy is the same as an old backup.
-    start_wrong(ensemble, 3, &list, &[])?;
+    start_wrong(ensemble, 3, list, &[])?;
     ensemble.excused.clear();
     Ok(())
 }
@@ -215,7 +215,7 @@ fn other_lists(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
 fn not_in_the_list(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     let shorter = without(list, "server.3");
     serve(ensemble, &shorter, &[])?;
-    start_wrong(ensemble, 3, &list, &[])?;
+    start_wrong(ensemble, 3, list, &[])?;
     ensemble.await_log(WRONG, &["this server waits, and gets no data"])?;
     ensemble.await_log(
         WRONG,
@@ -264,8 +264,8 @@ fn replaced_host(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
 }
 
 fn other_ensemble(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
-    serve(ensemble, &list, &["ensemble.name=orders"])?;
-    start_wrong(ensemble, 3, &list, &["ensemble.name=payments"])?;
+    serve(ensemble, list, &["ensemble.name=orders"])?;
+    start_wrong(ensemble, 3, list, &["ensemble.name=payments"])?;
     ensemble.await_log(WRONG, &["belongs to another ensemble", "server 1"])?;
     ensemble.await_log(0, &["belongs to another ensemble", "server 3"])?;
     ensure!(
@@ -313,7 +313,7 @@ fn epochs(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("acceptedEpoch"), accepted)?;
         fs::write(dir.join("currentEpoch"), current)?;
-        start_wrong(ensemble, 3, &list, &[])?;
+        start_wrong(ensemble, 3, list, &[])?;
         ensemble.await_log(WRONG, &texts)?;
         ensemble.check_service(&[WRONG])?;
         ensemble.cluster[WRONG].kill()?;
@@ -330,7 +330,7 @@ fn epochs_ahead(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     fs::create_dir_all(&dir)?;
     fs::write(dir.join("acceptedEpoch"), "1000")?;
     fs::write(dir.join("currentEpoch"), "0")?;
-    start_wrong(ensemble, 3, &list, &[])?;
+    start_wrong(ensemble, 3, list, &[])?;
     for server in ensemble.servers() {
         let server = ensemble.cluster[server].server()?;
         server.await_word("peer", r#""epoch" : 1001"#)?;
@@ -341,7 +341,7 @@ fn epochs_ahead(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
 }
 
 fn no_quorum(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
-    start(ensemble, 0, &list, &[])?;
+    start(ensemble, 0, list, &[])?;
     ensemble.await_log(
         0,
         &["no leader", "1 of 3", "2 are needed; start servers 2 and 3"],
@@ -355,7 +355,7 @@ fn no_quorum(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
         Session::open(ensemble.cluster[0].address()).is_err(),
         "a server alone gives out sessions"
     );
-    start(ensemble, 1, &list, &[])?;
+    start(ensemble, 1, list, &[])?;
     ensemble.write_at(&GOOD)
 }
 
@@ -366,7 +366,7 @@ fn first_start(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
         fs::create_dir_all(ensemble.cluster[server].data_dir())?;
     }
     for server in GOOD {
-        start(ensemble, server, &list, &[])?;
+        start(ensemble, server, list, &[])?;
     }
     for server in GOOD {
         ensemble.await_log(
@@ -374,7 +374,7 @@ fn first_start(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
             &["the first start needs all 3 voting servers; start server 3"],
         )?;
     }
-    start_wrong(ensemble, 3, &list, &[])?;
+    start_wrong(ensemble, 3, list, &[])?;
     ensemble.write_at(&GOOD)
 }
 
@@ -420,13 +420,13 @@ fn port_taken(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     serve(ensemble, list, &[])?;
     let peers = ensemble.cluster[WRONG].peers();
     let taken = TcpListener::bind(peers)?;
-    start_wrong(ensemble, 3, &list, &["electionPortBindRetry=1"])?;
+    start_wrong(ensemble, 3, list, &["electionPortBindRetry=1"])?;
     let port = peers.port().to_string();
     refused(ensemble, &["cannot listen for other servers", &port], 14)?;
     drop(taken);
     let clients = ensemble.cluster[WRONG].address();
     let _taken = TcpListener::bind(clients)?;
-    start_wrong(ensemble, 3, &list, &[])?;
+    start_wrong(ensemble, 3, list, &[])?;
     let port = clients.port().to_string();
     refused(ensemble, &["cannot listen", &port], 1)
 }

@@ -30,7 +30,7 @@ const SILENT: usize = 500;
 /// Connections that send nothing must not keep the servers from electing a leader.
 pub(super) fn silent_connections(ensemble: &mut Ensemble, list: &[String]) -> Result<()> {
     serve(ensemble, list, &[])?;
-    start(ensemble, WRONG, &list, &[])?;
+    start(ensemble, WRONG, list, &[])?;
     ensemble.write_at(&[WRONG])?;
     let control = replace_leader(ensemble)?;
     let mut silent = Vec::new();
@@ -144,7 +144,7 @@ pub(super) fn outsider_with_a_secret(ensemble: &mut Ensemble, list: &[String]) -
         fs::write(dir.join("initialize"), "")?;
     }
     serve(ensemble, list, &[])?;
-    start(ensemble, WRONG, &list, &[])?;
+    start(ensemble, WRONG, list, &[])?;
     ensemble.write_at(&[WRONG])?;
     for server in GOOD {
         ensemble.await_log(server, &["no server is accepted without it"])?;

@@ -136,7 +136,7 @@ fn node(path: &str, data: &Reply, acl: &Reply) -> Result<Node> {
     }
     let mut r = Decoder(&data.body);
     let content = r.buffer()?;
-    let stat = Some(Stat::read(&mut r)?).filter(|_| path != CONFIG);
+    let stat = (path != CONFIG).then_some(Stat::read(&mut r)?);
     let mut r = Decoder(&acl.body);
     let entries = (0..r.int()?)
         .map(|_| Ok(format!("{}:{}:{}", r.int()?, r.text()?, r.text()?)))
