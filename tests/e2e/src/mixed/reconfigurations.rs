@@ -83,6 +83,10 @@ fn change_everything(
             load.await_writes()?;
             let next = ensemble.cluster.await_leader()?;
             ensemble.cluster[leader].stop()?;
+            // Apache's server can't start again if it was just saving its successor's snapshot.
+            if !ensemble.cluster[leader].is_ours() {
+                ensemble.cluster[leader].wipe()?;
+            }
             let joined = members.join(&mut ensemble.cluster, &[leader])?;
             Ok(format!(", {} leads next{joined}", ensemble.name(next)))
         },
