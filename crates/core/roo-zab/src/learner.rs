@@ -85,6 +85,8 @@ pub(crate) struct Learner {
     retry_at: Option<Time>,
     /// When to stop trying to reach the leader.
     deadline: Time,
+    /// Until then, this server keeps dialling even if the leader counts as unreachable.
+    grace_until: Time,
     /// When the attempts to open a link began. It's in the future while the first retry is delayed.
     dialling_since: Time,
     /// When the data connection last made progress or had nothing to carry, or the end of local
@@ -140,8 +142,16 @@ pub(crate) struct Learner {
 }
 
 impl Learner {
-    /// Dials the newly elected leader.
-    pub(crate) fn new(leader: ServerId, server: &mut Server, effects: &mut Vec<Effect>) -> Self {
+    /// Dials the new leader. `is_named` says that the last leader named it, without an election.
+    pub(crate) fn new(
+        leader: ServerId,
+        is_named: bool,
+        server: &mut Server,
+        effects: &mut Vec<Effect>,
+    ) -> Self {
+        // Apache's servers close their election port for a moment when the ensemble changes. One
+        // that we left then would keep its other followers waiting for all of `initLimit`.
+        let may_reopen_port = is_named && !server.connectivity.sends_reports(leader);
         let mut learner = Self {
             leader,
             observer: server.membership.joins_as_observer(),
@@ -151,6 +161,7 @@ impl Learner {
             leader_kind: PeerKind::Apache,
             retry_at: None,
             deadline: server.in_ticks(server.config.init_limit),
+            grace_until: server.in_ticks(may_reopen_port.into()),
             dialling_since: server.now,
             last_activity_at: server.now,
             heartbeat_at: server.now,
@@ -335,8 +346,9 @@ impl Learner {
             self.stage,
             LearnerStage::Dialling | LearnerStage::AwaitLeaderInfo
         );
-        let is_unreachable = server.connectivity.is_unreachable(self.leader);
-        if may_retry && !is_unreachable && self.deadline > server.now {
+        let is_gone =
+            server.connectivity.is_unreachable(self.leader) && self.grace_until <= server.now;
+        if may_retry && !is_gone && self.deadline > server.now {
             if self.stage == LearnerStage::AwaitLeaderInfo {
                 self.dialling_since = server.in_ms(server.config.connect_retry_ms);
             }

@@ -701,12 +701,13 @@ impl Zab {
         }
         self.server.vote = elected.vote;
         self.server.vote_round = elected.round;
+        let is_named = !matches!(self.role_state, RoleState::Looking);
         if elected.vote.leader != self.server.me() {
-            let learner = Learner::new(elected.vote.leader, &mut self.server, effects);
+            let learner = Learner::new(elected.vote.leader, is_named, &mut self.server, effects);
             self.role_state = RoleState::Learning(learner);
             return self.reject_callers(effects);
         }
-        if matches!(self.role_state, RoleState::Looking) {
+        if !is_named {
             // A voter that can only reach this server doesn't see the quorum of votes, and would
             // keep looking.
             for voter in self.server.membership.other_voters() {

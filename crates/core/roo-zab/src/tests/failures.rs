@@ -2,9 +2,9 @@
 
 use roo_proto::ids::ServerId;
 
-use super::harness::{Choice, World, config, zxids};
+use super::harness::{Choice, World, config, notified, zxids};
 use crate::Event;
-use crate::message::NO_VOTE;
+use crate::message::{NO_VOTE, PeerState};
 use crate::status::Phase;
 
 pub(super) const TIMEOUT_MS: u64 = 500;
@@ -66,6 +66,27 @@ fn a_former_leader_is_needed_until_its_successor_has_a_quorum_without_it() {
     world.crash(leader, 0);
     world.advance(2 * TIMEOUT_MS);
     assert_eq!(world.epoch(), before + 1);
+}
+
+#[test]
+fn only_a_successor_that_runs_apache_may_be_unreachable_for_a_tick() {
+    for is_apache in [true, false] {
+        let (mut world, [leader, successor, follower]) = ensemble_of();
+        if is_apache {
+            let without_report = notified(successor.0, PeerState::Following, 1, leader.0, 0);
+            world.handle(follower, without_report);
+        }
+        world
+            .cut
+            .extend([(follower, successor), (successor, follower)]);
+        world.handle(follower, Event::Unreachable { peer: successor });
+        world.transfer(leader, successor);
+        let dialled = |world: &World| world.zab(follower).status().leader;
+        world.advance(world.config.tick_ms - 100);
+        assert_eq!(dialled(&world), is_apache.then_some(successor));
+        world.advance(200);
+        assert_eq!(dialled(&world), None);
+    }
 }
 
 #[test]
