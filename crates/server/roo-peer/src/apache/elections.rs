@@ -148,7 +148,9 @@ async fn connect_and_probe(shared: &Arc<Shared>, id: ServerId) -> Result<Detecte
         (Ok(()), Some(login)) => {
             probe_with_login(shared, (id, &endpoint), &mut stream, login).await
         }
-        (Ok(()), None) if keeps_connection => probe_with_votes(shared, id, &mut stream).await,
+        (Ok(()), None) if keeps_connection => {
+            probe_with_votes(shared, id, &mut stream, began.elapsed()).await
+        }
         (Ok(()), None) => probe(shared, &mut stream).await,
     };
     match result {
@@ -253,13 +255,25 @@ async fn connect_to_first(addresses: Vec<(SocketAddr, String)>) -> Option<(TcpSt
 
 /// Waits for the answer of a member with a smaller id. An Apache ZooKeeper server may only answer a
 /// vote, so this sends the votes meanwhile; a RooKeeper server discards them.
-async fn probe_with_votes(shared: &Shared, id: ServerId, stream: &mut PeerStream) -> ProbeResult {
+async fn probe_with_votes(
+    shared: &Shared,
+    id: ServerId,
+    stream: &mut PeerStream,
+    connect_time: Duration,
+) -> ProbeResult {
     let Some(member) = shared.elections.members.lock().get(&id).cloned() else {
         return ProbeResult::Closed;
     };
     let votes = notifications(member.newest.subscribe());
     let (mut reader, mut writer) = split(stream);
-    let reply = read_first_reply(&mut reader, shared.parameters.handshake_timeout);
+    // Apache's servers close their connections whenever the ensemble changes, and there is no vote to
+    // send or answer then. A link to a successor would have to wait for the whole timeout.
+    let limit = if shared.kinds.is_likely_apache(id) {
+        OPTIONAL_BYTES_WAIT + 2 * connect_time
+    } else {
+        shared.parameters.handshake_timeout
+    };
+    let reply = read_first_reply(&mut reader, limit);
     let (mut votes, mut reply) = (pin!(votes), pin!(reply));
     loop {
         tokio::select! {

@@ -285,6 +285,30 @@ fn a_joiner_with_a_smaller_id_is_dialled_back() {
 }
 
 #[test]
+fn a_known_apache_server_need_not_speak_on_a_new_connection() {
+    let (two, one) = (server(2), Apache::new(1));
+    introduce(&two, &one);
+    let (mut connection, _) = one.accept();
+    connection.tell(1);
+    reachable(&two, 1);
+    drop(connection);
+    let _silent = one.accept();
+    // One closed connection causes no event, so nothing else would show the new one.
+    two.links.redial(ServerId(1));
+    reachable(&two, 1);
+}
+
+#[test]
+fn an_apache_server_is_still_known_when_it_has_joined() {
+    let two = server_at(with_joiners(parameters(2)), free_pair());
+    let one = Apache::new(1);
+    one.dial(&two).closed();
+    talk(&two, &one, &mut one.accept().0, 1);
+    introduce(&two, &one);
+    reachable(&two, 1);
+}
+
+#[test]
 fn a_member_can_be_replaced_by_a_server_of_the_other_kind() {
     for id in [1, 3] {
         let two = server(2);

@@ -1,10 +1,10 @@
 //! Which protocol each member speaks.
 //!
 //! A member is either a RooKeeper server or an Apache ZooKeeper server, and can be replaced by one
-//! of the other kind at any time. So this server only remembers its kind while they are connected,
+//! of the other kind at any time. So this server only relies on its kind while they are connected,
 //! and then finds out again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::limits::{APACHE_GRACE_PERIOD, MAX_UNANSWERED};
+use crate::limits::{APACHE_GRACE_PERIOD, MAX_JOINERS, MAX_UNANSWERED};
 
 /// The software that a connected member was found to run.
 #[derive(Clone, Debug)]
@@ -39,6 +39,8 @@ pub(crate) struct PeerKinds {
     unanswered: Mutex<BTreeMap<ServerId, u32>>,
     /// The Apache ZooKeeper servers whose election connection has ended, and when.
     disconnected_at: Mutex<BTreeMap<ServerId, Instant>>,
+    /// The members and joiners that ran Apache ZooKeeper when they were last connected.
+    last_seen_as_apache: Mutex<BTreeSet<ServerId>>,
 }
 
 impl PeerKinds {
@@ -46,6 +48,9 @@ impl PeerKinds {
     pub(crate) fn record(&self, member: ServerId, kind: DetectedKind) {
         if matches!(kind, DetectedKind::Apache(_)) {
             self.unanswered.lock().remove(&member);
+            self.last_seen_as_apache.lock().insert(member);
+        } else {
+            self.last_seen_as_apache.lock().remove(&member);
         }
         self.disconnected_at.lock().remove(&member);
         self.detected.send_modify(|detected| {
@@ -53,6 +58,19 @@ impl PeerKinds {
                 older.cancel();
             }
         });
+    }
+
+    /// Records that a server outside the ensemble runs Apache ZooKeeper. It may be added soon.
+    pub(crate) fn record_apache_joiner(&self, joiner: ServerId) {
+        let mut seen = self.last_seen_as_apache.lock();
+        if seen.len() < MAX_JOINERS {
+            seen.insert(joiner);
+        }
+    }
+
+    /// Whether a member ran Apache ZooKeeper when it was last connected, however long ago.
+    pub(crate) fn is_likely_apache(&self, member: ServerId) -> bool {
+        self.last_seen_as_apache.lock().contains(&member)
     }
 
     /// Waits until a member's kind has been detected.
@@ -109,6 +127,7 @@ impl PeerKinds {
     pub(crate) fn retain_members(&self, is_member: impl Fn(ServerId) -> bool) {
         self.unanswered.lock().retain(|id, _| is_member(*id));
         self.disconnected_at.lock().retain(|id, _| is_member(*id));
+        self.last_seen_as_apache.lock().retain(|id| is_member(*id));
         self.detected.send_if_modified(|detected| {
             detected.retain(|id, _| is_member(*id));
             false

@@ -99,6 +99,8 @@ impl Connection {
         let kind = DetectedKind::Apache(ended);
         if is_member {
             shared.kinds.record(peer, kind.clone());
+        } else {
+            shared.kinds.record_apache_joiner(peer);
         }
         tracing::debug!("server {} has an election connection", peer.0);
         shared
