@@ -14,7 +14,7 @@ use roo_testkit::wait::Wait;
 use roo_testkit::writers::SessionMode;
 
 use crate::minio::{Minio, PASSWORD, USER};
-use crate::scenario::{Ensemble, Errors, Scenario, in_work_dir, step};
+use crate::scenario::{AllowedErrors, Ensemble, Scenario, in_work_dir, step};
 use crate::small_disk::SmallDisk;
 
 /// Arguments of `e2e backup`.
@@ -36,7 +36,9 @@ pub(crate) fn run(arguments: &BackupArgs) -> Result<()> {
         "snapCount=5000",
         "preAllocSize=1024",
     ];
-    let scenario = Scenario::new().settings(&lines).allow(Errors::AllButPanics);
+    let scenario = Scenario::new()
+        .settings(&lines)
+        .allow(AllowedErrors::AllButPanics);
     in_work_dir("backup", |dir| {
         // A server and the storage have small disks of their own, which must outlive them.
         let mut disks = Vec::new();

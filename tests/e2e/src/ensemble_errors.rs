@@ -16,7 +16,7 @@ use roo_testkit::servers::{free_port, output_of};
 use roo_testkit::session::Session;
 use serde_json::Value;
 
-use crate::scenario::{Ensemble, Errors, Scenario, run_jobs, step};
+use crate::scenario::{AllowedErrors, Ensemble, Scenario, run_jobs, step};
 
 /// Arguments of `e2e ensemble-errors`.
 #[derive(Args, Debug)]
@@ -60,7 +60,7 @@ pub(crate) fn run(arguments: &ErrorsArgs) -> Result<()> {
     let lines = ["tickTime=500", "initLimit=10", "syncLimit=5"];
     let scenario = Scenario::new()
         .settings(&lines)
-        .allow(Errors::AllButPanics)
+        .allow(AllowedErrors::AllButPanics)
         .stopped();
     run_jobs(&chosen, 1, |(name, case)| {
         step(name, || {

@@ -30,7 +30,7 @@ use roo_testkit::servers::Kind;
 use roo_testkit::writers::SessionMode;
 
 use crate::network::profile::NetworkArgs;
-use crate::scenario::{Ensemble, Errors, Links, Scenario, in_work_dir};
+use crate::scenario::{AllowedErrors, Ensemble, Links, Scenario, in_work_dir};
 use crate::{diff, quorums};
 use kinds::ServerSpec;
 
@@ -86,7 +86,7 @@ type Case = (&'static str, fn(&Parameters<'_>) -> Result<()>);
 const SCENARIOS: &[Case] = &[
     ("joins", |it| it.run(joins::scenario)),
     ("operations", |it| {
-        let scenario = it.scenario.clone().allow(Errors::None);
+        let scenario = it.scenario.clone().allow(AllowedErrors::None);
         scenario.run_in(it.dir, operations::scenario)
     }),
     ("differences", |it| {

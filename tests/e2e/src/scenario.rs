@@ -19,7 +19,7 @@ pub(crate) mod trees;
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use roo_testkit::cluster::{Cluster, Role};
 use roo_testkit::random::Random;
 use roo_testkit::servers::Kind;
@@ -29,7 +29,7 @@ use crate::network::profile::Profile;
 
 pub(crate) use ensemble::{Ensemble, SETTLE_WAIT, USUAL_LOAD};
 pub(crate) use ledger::Ledger;
-pub(crate) use logs::Errors;
+pub(crate) use logs::AllowedErrors;
 pub(crate) use steps::{Servers, in_work_dir, in_work_dir_or_keep, run_jobs, step};
 
 /// How the servers reach each other.
@@ -50,7 +50,7 @@ pub(crate) struct Scenario {
     servers: Vec<(Kind, Role)>,
     settings: Vec<String>,
     links: Links,
-    errors: Errors,
+    errors: AllowedErrors,
     is_started: bool,
     seed: u64,
 }
@@ -62,7 +62,7 @@ impl Scenario {
             servers: vec![(Kind::Roo, Role::Participant); 3],
             settings: Vec::new(),
             links: Links::Direct,
-            errors: Errors::AfterFaults,
+            errors: AllowedErrors::AfterFaults,
             is_started: true,
             seed: 1,
         }
@@ -90,7 +90,7 @@ impl Scenario {
         self
     }
 
-    pub(crate) const fn allow(mut self, errors: Errors) -> Self {
+    pub(crate) const fn allow(mut self, errors: AllowedErrors) -> Self {
         self.errors = errors;
         self
     }
@@ -123,14 +123,8 @@ impl Scenario {
         script: impl FnOnce(&mut Ensemble) -> Result<()>,
     ) -> Result<()> {
         let mut ensemble = self.prepare(dir)?;
-        match script(&mut ensemble) {
-            Ok(()) => ensemble.verify().map(drop),
-            // An error in a log often explains the failure.
-            Err(error) => match ensemble.check_logs() {
-                Ok(()) => Err(error),
-                Err(logged) => Err(error).context(logged),
-            },
-        }
+        let result = script(&mut ensemble);
+        ensemble.verify_after(result).map(drop)
     }
 
     /// Sets the servers up in `dir/hosts`, for a caller that runs the checks itself.

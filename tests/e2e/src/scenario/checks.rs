@@ -18,7 +18,13 @@ impl Ensemble {
     /// Checks that all members take writes, have lost none, and have the same nodes, sessions and
     /// digests, and that no server has logged an unexpected error. Returns the nodes.
     pub(crate) fn verify(&mut self) -> Result<Tree> {
-        let tree = self.check_data();
+        self.verify_after(Ok(()))
+    }
+
+    /// Like [`Self::verify`], but only checks the logs if the script has failed. An error there
+    /// often explains the failure.
+    pub(super) fn verify_after(&mut self, script: Result<()>) -> Result<Tree> {
+        let tree = script.and_then(|()| self.check_data());
         match (tree, self.check_logs()) {
             (Err(error), Err(logged)) => Err(error).context(logged),
             (tree, logged) => logged.and(tree),

@@ -15,7 +15,7 @@ use roo_testkit::writers::{OUTAGE_WAIT, SessionMode, Writers};
 use super::faults::Disk;
 use super::steps::{ReportDetail, step};
 use super::trees::USER;
-use super::{Errors, Ledger};
+use super::{AllowedErrors, Ledger};
 use crate::network::Network;
 use crate::network::delay::Delay;
 use crate::network::profile::Profile;
@@ -37,7 +37,7 @@ pub(crate) struct Ensemble {
     pub(crate) ledger: Ledger,
     /// The servers that needn't serve. The load and the checks of the data leave them out.
     pub(crate) excused: Vec<usize>,
-    pub(super) errors: Errors,
+    pub(super) errors: AllowedErrors,
     /// Whether no fault may end a process any more.
     pub(crate) keeps_processes: bool,
     pub(super) disks: Vec<Disk>,

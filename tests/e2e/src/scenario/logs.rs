@@ -4,7 +4,7 @@ use roo_testkit::cluster::Member;
 
 /// The errors that the servers of a scenario may log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Errors {
+pub(crate) enum AllowedErrors {
     None,
     /// Those that Apache's servers log after other servers or connections have ended.
     AfterFaults,
@@ -58,12 +58,14 @@ pub(super) fn may_have_applied_twice(member: &Member) -> bool {
 }
 
 /// The errors in a log that aren't `allowed`.
-pub(super) fn unexpected(log: &str, allowed: Errors) -> Vec<String> {
+pub(super) fn unexpected(log: &str, allowed: AllowedErrors) -> Vec<String> {
     let [losses, mut others] = errors(log);
     match allowed {
-        Errors::None => others.extend(losses),
-        Errors::AfterFaults => others.retain(|it| !USUAL.iter().any(|usual| it.contains(usual))),
-        Errors::AllButPanics => others.retain(|it| it.contains("panicked")),
+        AllowedErrors::None => others.extend(losses),
+        AllowedErrors::AfterFaults => {
+            others.retain(|it| !USUAL.iter().any(|usual| it.contains(usual)))
+        }
+        AllowedErrors::AllButPanics => others.retain(|it| it.contains("panicked")),
     }
     others
 }
