@@ -70,7 +70,7 @@ impl Connectivity {
         effects.push(Effect::Link(LinkEffect::Redial { peer }));
     }
 
-    /// Notes a voter's notification, in any role.
+    /// Notes the notification of a voter or an Apache server, in any role.
     pub(crate) fn on_notified(&mut self, from: ServerId, has_report: bool) {
         if has_report {
             self.reporting.insert(from);

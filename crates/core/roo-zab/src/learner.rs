@@ -142,16 +142,23 @@ pub(crate) struct Learner {
 }
 
 impl Learner {
-    /// Dials the new leader. `is_named` says that the last leader named it, without an election.
+    /// Dials a leader. `is_named` says that the last leader named it, or itself, without an election.
     pub(crate) fn new(
         leader: ServerId,
         is_named: bool,
         server: &mut Server,
         effects: &mut Vec<Effect>,
     ) -> Self {
-        // Apache's servers close their election port for a moment when the ensemble changes. One
-        // that we left then would keep its other followers waiting for all of `initLimit`.
-        let may_reopen_port = is_named && !server.connectivity.sends_reports(leader);
+        // Apache's servers close their election port for a moment when the ensemble changes. If we
+        // gave up on one then, its other followers would wait for all of `initLimit`.
+        let grace_ms = if is_named && !server.connectivity.sends_reports(leader) {
+            server
+                .config
+                .tick_ms
+                .max(server.config.heartbeat_timeout_ms)
+        } else {
+            0
+        };
         let mut learner = Self {
             leader,
             observer: server.membership.joins_as_observer(),
@@ -161,7 +168,7 @@ impl Learner {
             leader_kind: PeerKind::Apache,
             retry_at: None,
             deadline: server.in_ticks(server.config.init_limit),
-            grace_until: server.in_ticks(may_reopen_port.into()),
+            grace_until: server.in_ms(grace_ms),
             dialling_since: server.now,
             last_activity_at: server.now,
             heartbeat_at: server.now,

@@ -453,8 +453,9 @@ impl Zab {
         }
         let membership = &mut self.server.membership;
         membership.learn_own_addresses(from, &notification.ensemble);
-        if membership.is_voter(from) {
-            let has_report = notification.report.is_some();
+        // An Apache server may be joining with the id of a RooKeeper server that was removed.
+        let has_report = notification.report.is_some();
+        if membership.is_voter(from) || !has_report {
             self.server.connectivity.on_notified(from, has_report);
         }
         // A disk that was rolled back looks consistent, so only another voter can reveal the loss.

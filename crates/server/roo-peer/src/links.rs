@@ -184,7 +184,7 @@ impl PeerLinks {
         let is_member = |id| ensemble.members.contains_key(&id);
         self.shared.unidentified.retain_members(is_member);
         self.shared.instances.retain_members(is_member);
-        self.shared.kinds.retain_members(is_member);
+        self.shared.kinds.on_ensemble_changed(is_member);
         self.with_runtime(|| {
             dial::dial_members(&self.shared, ensemble);
             ports::rebind(&self.shared);

@@ -69,7 +69,7 @@ fn a_former_leader_is_needed_until_its_successor_has_a_quorum_without_it() {
 }
 
 #[test]
-fn only_a_successor_that_runs_apache_may_be_unreachable_for_a_tick() {
+fn a_successor_may_be_unreachable_for_a_tick_unless_it_is_known_to_run_rookeeper() {
     for is_apache in [true, false] {
         let (mut world, [leader, successor, follower]) = ensemble_of();
         if is_apache {

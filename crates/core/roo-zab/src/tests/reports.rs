@@ -114,6 +114,18 @@ fn a_candidate_that_gave_up_while_it_was_dialled_gets_no_vote_until_it_is_reache
     assert_eq!(zab.status().vote.leader, peer);
 }
 
+#[test]
+fn a_removed_server_may_return_as_an_apache_server() {
+    let voters = ensemble(0, &[1, 2, 3], &[]);
+    let (mut zab, mut effects) = started(config(ServerId(1)), recovered(voters));
+    receive(&mut zab, 0, 3, vote(1, 1, 3, true));
+    assert!(zab.server.connectivity.sends_reports(ServerId(3)));
+    let without_3 = ensemble(Zxid::new(1, 3).0, &[1, 2], &[]);
+    zab.server.membership.activate(&without_3, &mut effects);
+    handle(&mut zab, 1, notified(3, PeerState::Looking, 1, 3, 0));
+    assert!(!zab.server.connectivity.sends_reports(ServerId(3)));
+}
+
 /// The vote of a server after the change that made server 3 an observer.
 fn after_change(counter: u32) -> Notification {
     Notification {

@@ -154,7 +154,10 @@ async fn connect_and_probe(shared: &Arc<Shared>, id: ServerId) -> Result<Detecte
         (Ok(()), None) => probe(shared, &mut stream).await,
     };
     match result {
-        ProbeResult::RooKeeper => return record_rookeeper(),
+        ProbeResult::RooKeeper => {
+            shared.kinds.confirm_rookeeper(id);
+            return Ok(DetectedKind::RooKeeper);
+        }
         ProbeResult::Refused(why) => return Err(why),
         ProbeResult::Other(received) if keeps_connection => {
             return Ok(Connection::start(shared, id, (stream, received), None));
@@ -266,9 +269,8 @@ async fn probe_with_votes(
     };
     let votes = notifications(member.newest.subscribe());
     let (mut reader, mut writer) = split(stream);
-    // Apache's servers close their connections whenever the ensemble changes, and there is no vote to
-    // send or answer then. A link to a successor would have to wait for the whole timeout.
-    let limit = if shared.kinds.is_likely_apache(id) {
+    // A link to a new leader would have to wait for the whole timeout, too.
+    let limit = if shared.kinds.expect_silence(id) {
         OPTIONAL_BYTES_WAIT + 2 * connect_time
     } else {
         shared.parameters.handshake_timeout

@@ -32,7 +32,6 @@ use crate::secret::{self, Exchange, Nonce, Side};
 use crate::stream::Purpose;
 use crate::transport::admission::{self, Caller, Claimant};
 use crate::transport::instances::key_hash;
-use crate::transport::kinds::DetectedKind;
 use crate::transport::registry::{Channel, ProgressReporter};
 use crate::transport::unidentified::PeerPermit;
 use crate::transport::{LocalServer, Shared};
@@ -378,7 +377,7 @@ impl Acceptor {
         *self.permit.lock() = Some(permit);
         self.admitted.cancel();
         if shared.is_member(peer) {
-            shared.kinds.record(peer, DetectedKind::RooKeeper);
+            shared.kinds.confirm_rookeeper(peer);
         }
         shared.refusal_log.forget(&RefusedPeer::Caller(peer));
         tracing::debug!(

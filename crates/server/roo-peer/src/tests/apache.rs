@@ -290,10 +290,11 @@ fn a_known_apache_server_need_not_speak_on_a_new_connection() {
     introduce(&two, &one);
     let (mut connection, _) = one.accept();
     connection.tell(1);
+    take!(two, PeerEvent::Notified { .. });
     reachable(&two, 1);
     drop(connection);
-    let _silent = one.accept();
-    // One closed connection causes no event, so nothing else would show the new one.
+    let _noticed = one.accept();
+    // Only a redial is reported. Its connection stays in the listener's queue, without an answer.
     two.links.redial(ServerId(1));
     reachable(&two, 1);
 }
@@ -304,7 +305,14 @@ fn an_apache_server_is_still_known_when_it_has_joined() {
     let one = Apache::new(1);
     one.dial(&two).closed();
     talk(&two, &one, &mut one.accept().0, 1);
-    introduce(&two, &one);
+    // Another change comes first, and then the election port is closed for a moment.
+    two.links.set_ensemble(&ensemble_at(&[(2, two.ports())]));
+    let ports = one.ports();
+    drop(one);
+    two.links
+        .set_ensemble(&ensemble_at(&[(1, ports), (2, two.ports())]));
+    next!(two, PeerEvent::Unreachable { .. });
+    let _silent = Apache::at(1, ports);
     reachable(&two, 1);
 }
 

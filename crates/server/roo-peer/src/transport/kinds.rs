@@ -4,7 +4,7 @@
 //! of the other kind at any time. So this server only relies on its kind while they are connected,
 //! and then finds out again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use roo_proto::ids::ServerId;
@@ -39,8 +39,9 @@ pub(crate) struct PeerKinds {
     unanswered: Mutex<BTreeMap<ServerId, u32>>,
     /// The Apache ZooKeeper servers whose election connection has ended, and when.
     disconnected_at: Mutex<BTreeMap<ServerId, Instant>>,
-    /// The members and joiners that ran Apache ZooKeeper when they were last connected.
-    last_seen_as_apache: Mutex<BTreeSet<ServerId>>,
+    /// The members and joiners that have voted in Apache's protocol, and how many more of their
+    /// connections may be silent. The limit exposes a proxy whose server is gone.
+    silent_connections_left: Mutex<BTreeMap<ServerId, u32>>,
 }
 
 impl PeerKinds {
@@ -48,9 +49,6 @@ impl PeerKinds {
     pub(crate) fn record(&self, member: ServerId, kind: DetectedKind) {
         if matches!(kind, DetectedKind::Apache(_)) {
             self.unanswered.lock().remove(&member);
-            self.last_seen_as_apache.lock().insert(member);
-        } else {
-            self.last_seen_as_apache.lock().remove(&member);
         }
         self.disconnected_at.lock().remove(&member);
         self.detected.send_modify(|detected| {
@@ -60,17 +58,26 @@ impl PeerKinds {
         });
     }
 
-    /// Records that a server outside the ensemble runs Apache ZooKeeper. It may be added soon.
-    pub(crate) fn record_apache_joiner(&self, joiner: ServerId) {
-        let mut seen = self.last_seen_as_apache.lock();
-        if seen.len() < MAX_JOINERS {
-            seen.insert(joiner);
+    /// Records that a member has shown, not merely suggested, that it runs RooKeeper.
+    pub(crate) fn confirm_rookeeper(&self, member: ServerId) {
+        self.silent_connections_left.lock().remove(&member);
+        self.record(member, DetectedKind::RooKeeper);
+    }
+
+    /// Notes that a member or a joiner has voted in Apache's protocol.
+    pub(crate) fn on_apache_vote(&self, peer: ServerId, is_member: bool) {
+        let mut left = self.silent_connections_left.lock();
+        if is_member || left.len() < MAX_JOINERS {
+            left.insert(peer, MAX_UNANSWERED);
         }
     }
 
-    /// Whether a member ran Apache ZooKeeper when it was last connected, however long ago.
-    pub(crate) fn is_likely_apache(&self, member: ServerId) -> bool {
-        self.last_seen_as_apache.lock().contains(&member)
+    /// Whether a member's new connection is expected to be silent; if so, it's counted. Apache's
+    /// servers close their connections whenever the ensemble changes, and have nothing to say then.
+    pub(crate) fn expect_silence(&self, member: ServerId) -> bool {
+        let mut left = self.silent_connections_left.lock();
+        let left = left.get_mut(&member).filter(|left| **left > 0);
+        left.map(|left| *left -= 1).is_some()
     }
 
     /// Waits until a member's kind has been detected.
@@ -123,11 +130,17 @@ impl PeerKinds {
         })
     }
 
-    /// Forgets all servers that are no longer members.
-    pub(crate) fn retain_members(&self, is_member: impl Fn(ServerId) -> bool) {
+    /// Forgets the servers that are no longer members, and expects silent connections again.
+    pub(crate) fn on_ensemble_changed(&self, is_member: impl Fn(ServerId) -> bool) {
         self.unanswered.lock().retain(|id, _| is_member(*id));
         self.disconnected_at.lock().retain(|id, _| is_member(*id));
-        self.last_seen_as_apache.lock().retain(|id| is_member(*id));
+        let mut left = self.silent_connections_left.lock();
+        // A joiner may be added by a later change.
+        if left.len() >= MAX_JOINERS {
+            left.retain(|id, _| is_member(*id));
+        }
+        left.values_mut().for_each(|left| *left = MAX_UNANSWERED);
+        drop(left);
         self.detected.send_if_modified(|detected| {
             detected.retain(|id, _| is_member(*id));
             false
@@ -147,5 +160,25 @@ impl PeerKinds {
     /// Whether a member has failed to dial back `MAX_UNANSWERED` times in a row.
     pub(crate) fn has_too_many_unanswered(&self, member: ServerId) -> bool {
         self.unanswered.lock().get(&member) == Some(&MAX_UNANSWERED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_is_only_expected_a_few_times_after_an_apache_vote_or_a_change() {
+        let (kinds, member) = (PeerKinds::default(), ServerId(1));
+        let expected = || (0..10).map(|_| u32::from(kinds.expect_silence(member)));
+        kinds.record(member, DetectedKind::Apache(CancellationToken::new()));
+        assert_eq!(expected().sum::<u32>(), 0);
+        kinds.on_apache_vote(member, true);
+        assert_eq!(expected().sum::<u32>(), MAX_UNANSWERED);
+        kinds.on_ensemble_changed(|_| true);
+        assert_eq!(expected().sum::<u32>(), MAX_UNANSWERED);
+        kinds.confirm_rookeeper(member);
+        kinds.on_ensemble_changed(|_| true);
+        assert_eq!(expected().sum::<u32>(), 0);
     }
 }

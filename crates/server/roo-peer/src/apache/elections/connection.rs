@@ -99,8 +99,6 @@ impl Connection {
         let kind = DetectedKind::Apache(ended);
         if is_member {
             shared.kinds.record(peer, kind.clone());
-        } else {
-            shared.kinds.record_apache_joiner(peer);
         }
         tracing::debug!("server {} has an election connection", peer.0);
         shared
@@ -158,7 +156,7 @@ impl Connection {
                 Err(error) => {
                     // This may be the late `InitialMessage` of a RooKeeper server.
                     if self.is_member && is_rookeeper_reply(&mut received) == Some(true) {
-                        self.shared.kinds.record(self.peer, DetectedKind::RooKeeper);
+                        self.shared.kinds.confirm_rookeeper(self.peer);
                         return Ok(());
                     }
                     self.log_unexpected_data(&received, &error);
@@ -196,6 +194,7 @@ impl Connection {
                 return;
             }
         };
+        self.shared.kinds.on_apache_vote(self.peer, self.is_member);
         budget.deliver(&self.shared, self.peer, notification).await;
     }
 }
