@@ -46,8 +46,10 @@ pub(crate) enum RefusedPeer {
     Caller(ServerId),
     /// Two servers that both claim this id.
     DuplicateId(ServerId),
-    /// The other end of a link on which the learner has to wait.
+    /// A learner that this server keeps waiting.
     Waiting(ServerId),
+    /// A leader that keeps this server waiting.
+    Leader(ServerId),
     /// The host of a connection whose peer didn't identify itself.
     Host(IpAddr),
 }
@@ -82,7 +84,8 @@ impl RefusalLog {
             RefusedPeer::Server(id)
             | RefusedPeer::Caller(id)
             | RefusedPeer::DuplicateId(id)
-            | RefusedPeer::Waiting(id) => Some(*id),
+            | RefusedPeer::Waiting(id)
+            | RefusedPeer::Leader(id) => Some(*id),
             RefusedPeer::Host(_) => None,
         };
         self.events

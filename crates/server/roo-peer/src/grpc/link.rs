@@ -114,7 +114,7 @@ pub(super) async fn serve(shared: &Shared, link: &Link, mut incoming: Frames) {
             let waits = Refusal::new(RefusalReason::Unproven, text);
             shared
                 .refusal_log
-                .report(&RefusedPeer::Waiting(link.peer), waits);
+                .report(&RefusedPeer::Leader(link.peer), waits);
         }
         LinkEnd::Lost(_) => {}
         LinkEnd::ProtocolError(what) => {
