@@ -123,8 +123,9 @@ impl World {
             self.hang_up_client(conn);
         } else if client.is_connected {
             let is_idle = self.now.saturating_sub(client.sent) > timeout / 3;
-            // A client of a read-only server looks for another one.
-            let is_leaving = client.is_read_only && self.rng.chance(100);
+            // A client of a read-only server looks for another one. After the storm it doesn't linger,
+            // or it could spend all its time on servers that were removed.
+            let is_leaving = client.is_read_only && (self.rng.chance(100) || !self.is_stormy);
             let only_pings = client.only_pings
                 || (self.is_stormy && self.options.has_idle_clients && at % 2 == 1);
             if is_leaving || (self.is_stormy && self.rng.chance(5)) {

@@ -387,6 +387,12 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn clients_find_the_only_member_among_six_read_only_servers() {
+        let verdict = run(Options::draw(1_799_540_000_008_307), false);
+        assert_eq!(verdict.violation, None);
+    }
+
+    #[test]
     fn servers_that_speak_apaches_protocol_hold() {
         let counts = run_seeds(20, |options| options.apache_links = 700);
         assert!(counts.apache_links > 100, "{counts:?}");
