@@ -156,7 +156,7 @@ pub struct Storage {
     /// What each lane is doing.
     pub busy: [Option<Work>; LANES],
     /// The log reads that have more parts.
-    pub reads: BTreeMap<LinkId, LogRead>,
+    pub reads: BTreeMap<LinkId, (Zxid, Option<LogRead>)>,
     /// Whether the last start found that the log directory had lost its files.
     pub has_lost_logs: bool,
     /// The zxid of the last snapshot that has got its final name.
@@ -474,7 +474,7 @@ impl Storage {
             }),
             Work::Read(job) => {
                 let read = self.open_log(job);
-                self.reads.extend(read.map(|it| (job.link, it)));
+                self.reads.insert(job.link, (job.upto, read));
                 done.push(JobResult::LogOpened(job.link));
             }
             Work::Snapshot(generation, zxid, body) => {
@@ -505,9 +505,11 @@ impl Storage {
         reader.ok()?.map(LogRead::Checked)
     }
 
-    /// Reads the next records for a learner.
-    pub fn read_part(&mut self, link: LinkId) -> History {
-        let part = self.reads.get_mut(&link).and_then(|read| match read {
+    /// Reads the next records for a learner, unless its job has ended. Also returns where that job ends.
+    pub fn read_part(&mut self, link: LinkId) -> Option<(Zxid, History)> {
+        let (upto, read) = self.reads.get_mut(&link)?;
+        let upto = *upto;
+        let part = read.as_mut().and_then(|read| match read {
             LogRead::Checked(it) => it.next_records(LOG_PART_BYTES).ok()?,
             LogRead::Unchecked(it) => it.next_records(LOG_PART_BYTES).ok(),
         });
@@ -515,12 +517,12 @@ impl Storage {
             self.reads.remove(&link);
         }
         let Some((found, end)) = part else {
-            return History::Unavailable;
+            return Some((upto, History::Unavailable));
         };
         let records = found
             .into_iter()
             .map(|(zxid, payload)| proposal_of(zxid, Bytes::from(payload)))
             .collect();
-        History::Records { records, end }
+        Some((upto, History::Records { records, end }))
     }
 }

@@ -147,6 +147,9 @@ pub enum Event {
     /// link's queue has room again.
     HistoryRead {
         link: LinkId,
+        /// The job's [`crate::effect::HistoryJob::upto`]. It grows with each job on a link, so it
+        /// tells them apart.
+        upto: Zxid,
         /// The records, if the log has them.
         history: History,
     },

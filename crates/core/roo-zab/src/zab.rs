@@ -280,9 +280,13 @@ impl Zab {
                     leader.on_snapshot_sent(link, zxid, &mut self.server, effects);
                 }
             }
-            Event::HistoryRead { link, history } => {
+            Event::HistoryRead {
+                link,
+                upto,
+                history,
+            } => {
                 if let RoleState::Leading(leader) = &mut self.role_state {
-                    return leader.on_history(link, history, &mut self.server, effects);
+                    return leader.on_history(link, upto, history, &mut self.server, effects);
                 }
             }
         }

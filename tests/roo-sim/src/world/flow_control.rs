@@ -71,7 +71,9 @@ impl World {
             return self.after(POLL_US, next);
         }
         let storage = &mut self.servers[server].storage;
-        let history = storage.read_part(link);
+        let Some((upto, history)) = storage.read_part(link) else {
+            return;
+        };
         if storage.reads.contains_key(&link) {
             self.after(50, next);
         }
@@ -82,7 +84,14 @@ impl World {
                 false => "voter fed from the log",
             });
         }
-        self.give(server, Event::HistoryRead { link, history });
+        self.give(
+            server,
+            Event::HistoryRead {
+                link,
+                upto,
+                history,
+            },
+        );
     }
 
     /// Checks that a leader has queued a bounded number of bytes since its link last had room: a

@@ -158,6 +158,7 @@ impl Leader {
     pub(crate) fn on_history(
         &mut self,
         link: LinkId,
+        upto: Zxid,
         history: History,
         server: &mut Server,
         effects: &mut Vec<Effect>,
@@ -166,10 +167,9 @@ impl Leader {
         if let Some(plan) = self.plan_from_log(link, &history, server) {
             self.execute_plan(plan, link, server, effects);
         }
-        let Some(learner) = self.learners.get_mut(&link) else {
-            return NextRole::Stay;
-        };
-        let Some(upto) = learner.progress.reading_upto() else {
+        // A job goes on after a snapshot has replaced it. Its end must not end the next one.
+        let learner = self.learners.get_mut(&link);
+        let Some(learner) = learner.filter(|it| it.progress.reading_upto() == Some(upto)) else {
             return NextRole::Stay;
         };
         let History::Records { records, end } = history else {

@@ -1,5 +1,7 @@
 //! A learner needs a snapshot that takes long, while clients write.
 
+use std::vec::Vec;
+
 use roo_proto::ids::{ServerId, Zxid};
 
 use super::harness::{Choice, World, config};
@@ -81,20 +83,36 @@ fn records_that_are_too_many_for_the_memory_come_from_the_log() {
     assert!((9..40).contains(&steps), "{steps}");
 }
 
-#[test]
-fn a_log_that_is_purged_meanwhile_is_not_reported_as_a_missing_write() {
-    let (mut world, [leader, _], link) = fall_behind(850, 64 * 200);
-    world.choose(Choice::Job(leader));
-    let (mut zab, mut effects, history) = (
-        world.zab(leader).clone(),
-        std::vec::Vec::new(),
-        History::Unavailable,
-    );
+/// Lets the leader begin to read the log after a snapshot, and returns its reaction to an answer: the
+/// job's own, or that of an earlier job.
+fn answer_read(history: History, is_earlier: bool) -> Vec<Effect> {
+    let (world, [leader, _], link) = fall_behind(850, 64 * 200);
+    let mut zab = world.zab(leader).clone();
+    let zxid = zab.slowest_learner_zxid().unwrap();
+    let mut effects = Vec::new();
+    zab.handle(world.now, Event::SnapshotSent { link, zxid }, &mut effects);
+    let job = effects.drain(..).find_map(|effect| {
+        let Effect::ReadHistory(job) = effect else {
+            return None;
+        };
+        Some(job)
+    });
+    let upto = if is_earlier { zxid } else { job.unwrap().upto };
     zab.handle(
         world.now,
-        Event::HistoryRead { link, history },
+        Event::HistoryRead {
+            link,
+            upto,
+            history,
+        },
         &mut effects,
     );
+    effects
+}
+
+#[test]
+fn a_log_that_is_purged_meanwhile_is_not_reported_as_a_missing_write() {
+    let effects = answer_read(History::Unavailable, false);
     assert!(effects.iter().any(|it| matches!(
         it,
         Effect::Link(LinkEffect::Close {
@@ -102,4 +120,14 @@ fn a_log_that_is_purged_meanwhile_is_not_reported_as_a_missing_write() {
             ..
         })
     )));
+}
+
+#[test]
+fn the_end_of_a_job_that_a_snapshot_has_replaced_is_ignored() {
+    let (records, end) = (Vec::new(), true);
+    for history in [History::Records { records, end }, History::Unavailable] {
+        assert!(!answer_read(history.clone(), false).is_empty());
+        let effects = answer_read(history, true);
+        assert!(effects.is_empty(), "{effects:?}");
+    }
 }

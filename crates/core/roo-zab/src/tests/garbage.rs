@@ -79,8 +79,9 @@ impl Victim {
                     }
                     Event::EpochDurable { which, epoch }
                 }
-                Effect::ReadHistory(HistoryJob { link, .. }) => Event::HistoryRead {
+                Effect::ReadHistory(HistoryJob { link, upto, .. }) => Event::HistoryRead {
                     link,
+                    upto,
                     history: History::Unavailable,
                 },
                 Effect::SendSnapshot { link } => Event::SnapshotSent {

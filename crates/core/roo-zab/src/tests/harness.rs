@@ -89,9 +89,13 @@ struct Job {
 }
 
 impl Job {
-    const fn read(link: LinkId, history: History) -> Self {
+    const fn read(link: LinkId, upto: Zxid, history: History) -> Self {
         Self {
-            event: Event::HistoryRead { link, history },
+            event: Event::HistoryRead {
+                link,
+                upto,
+                history,
+            },
             packets: None,
         }
     }

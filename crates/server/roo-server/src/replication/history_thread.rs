@@ -66,7 +66,7 @@ struct CheckLimits {
 impl HistoryThread {
     /// Runs until the sender is dropped.
     pub(crate) fn run(self, jobs: &Receiver<HistoryJob>) {
-        // Limit: each link has at most one transfer.
+        // Limit: a link has at most two transfers, if a snapshot has replaced its first one.
         let mut transfers = Vec::new();
         let mut wait = limits::LONG_WAIT;
         loop {
@@ -94,7 +94,7 @@ impl HistoryThread {
 
     /// Checks or sends the next part of a transfer. Breaks after the last part.
     fn send_part(&self, transfer: &mut Transfer) -> ControlFlow<()> {
-        let link = transfer.job.link;
+        let HistoryJob { link, upto, .. } = transfer.job;
         let history = transfer.read(&self.shared).unwrap_or_else(|error| {
             self.log_error(link, &error);
             Some(History::Unavailable)
@@ -103,7 +103,11 @@ impl HistoryThread {
             return ControlFlow::Continue(());
         };
         let has_more = matches!(history, History::Records { end: false, .. });
-        let event = roo_zab::Event::HistoryRead { link, history };
+        let event = roo_zab::Event::HistoryRead {
+            link,
+            upto,
+            history,
+        };
         self.shared.inbox.push(Input::Event(Event::Zab(event)));
         if !has_more {
             return ControlFlow::Break(());

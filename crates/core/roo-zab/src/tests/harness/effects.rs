@@ -94,7 +94,8 @@ impl World {
         let log = &node.disk.history[node.disk.log_from..];
         let Some(anchor) = log.iter().rposition(|record| record.zxid <= from) else {
             let history = History::Unavailable;
-            node.jobs.push_back((sequence, Job::read(link, history)));
+            node.jobs
+                .push_back((sequence, Job::read(link, upto, history)));
             return;
         };
         let records: Vec<_> = log[anchor..]
@@ -108,7 +109,8 @@ impl World {
                 records: part.to_vec(),
                 end: at + 1 == parts,
             };
-            node.jobs.push_back((sequence, Job::read(link, history)));
+            node.jobs
+                .push_back((sequence, Job::read(link, upto, history)));
         }
     }
 
