@@ -60,7 +60,8 @@ export function treePage(app) {
   }
 
   function showNode(at) {
-    if (at !== path || node.error || node.value?.at !== at) return;
+    // If a later request has replaced this one, the value may be from the last visit.
+    if (at !== path || node.isLoading || node.error || node.value?.at !== at) return;
     details.show(node.value);
     tree.show(node.value);
   }
