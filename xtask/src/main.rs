@@ -165,7 +165,14 @@ fn generate() -> Result<()> {
     let update = [("UPDATE_EXPECT", "1")];
     run(
         "cargo",
-        &["test", "--quiet", "--lib", "--bins", "up_to_date"],
+        &[
+            "test",
+            "--quiet",
+            "--workspace",
+            "--lib",
+            "--bins",
+            "up_to_date",
+        ],
         &update,
     )?;
     run(

@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn twins_and_strays_get_nothing() {
         let mut counts = Counts::default();
-        for seed in 1..=20 {
+        for seed in 1..=40 {
             let verdict = run(options(seed), false);
             assert_eq!(verdict.violation, None, "seed {seed}");
             counts.add(&verdict.counts);
