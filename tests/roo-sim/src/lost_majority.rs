@@ -225,7 +225,7 @@ mod tests {
 
     /// Runs for up to a second, until `find` returns something.
     fn await_some<T>(world: &mut World, find: impl Fn(&mut World) -> Option<T>) -> Option<T> {
-        // The fastest network delivers a message in 50 µs, and a longer step would miss it.
+        // The fastest network delivers a message in 50 microseconds, and a longer step would miss it.
         (0..40_000).find_map(|_| {
             world.run_until(world.now + 25);
             find(world)
