@@ -388,8 +388,11 @@ pub(crate) mod tests {
 
     #[test]
     fn clients_find_the_only_member_among_six_read_only_servers() {
-        let verdict = run(Options::draw(1_799_540_000_008_307), false);
-        assert_eq!(verdict.violation, None);
+        let mut world = World::new(Options::draw(1_799_540_000_008_307));
+        storm_and_calm(&mut world);
+        assert_eq!(world.violation, None);
+        assert!(world.options.read_only_after_ms.is_some());
+        assert_eq!((members(&world).len(), world.servers.len()), (1, 7));
     }
 
     #[test]

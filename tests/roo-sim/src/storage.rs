@@ -155,7 +155,7 @@ pub struct Storage {
     pub queues: [VecDeque<Work>; READ_LANE + 1],
     /// What each lane is doing.
     pub busy: [Option<Work>; LANES],
-    /// The log reads that have more parts.
+    /// The log reads that have more parts: where each ends, and its reader if the log could be opened.
     pub reads: BTreeMap<LinkId, (Zxid, Option<LogRead>)>,
     /// Whether the last start found that the log directory had lost its files.
     pub has_lost_logs: bool,

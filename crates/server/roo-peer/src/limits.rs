@@ -68,6 +68,7 @@ pub(crate) const OPTIONAL_BYTES_WAIT: Duration = Duration::from_millis(200);
 pub(crate) const DIAL_BACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many times a member may close an election connection without dialling back before this
 /// server tries gRPC instead: the connections may have been accepted by a proxy, not by the member.
+/// For the same reason, it limits the silent connections of a known Apache ZooKeeper server.
 pub(crate) const MAX_UNANSWERED: u32 = 3;
 /// How long a member still counts as an Apache ZooKeeper server after its election connection has
 /// ended, even if nothing listens on its election port.

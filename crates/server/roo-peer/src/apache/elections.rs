@@ -269,7 +269,7 @@ async fn probe_with_votes(
     };
     let votes = notifications(member.newest.subscribe());
     let (mut reader, mut writer) = split(stream);
-    // A link to a new leader would have to wait for the whole timeout, too.
+    // Links to this member wait for the result, so keep it short if no answer is expected.
     let limit = if shared.kinds.expect_silence(id) {
         OPTIONAL_BYTES_WAIT + 2 * connect_time
     } else {

@@ -130,7 +130,7 @@ impl PeerKinds {
         })
     }
 
-    /// Forgets the servers that are no longer members, and expects silent connections again.
+    /// Forgets the kinds of servers that are no longer members, and expects silent connections again.
     pub(crate) fn on_ensemble_changed(&self, is_member: impl Fn(ServerId) -> bool) {
         self.unanswered.lock().retain(|id, _| is_member(*id));
         self.disconnected_at.lock().retain(|id, _| is_member(*id));

@@ -66,15 +66,19 @@ struct CheckLimits {
 impl HistoryThread {
     /// Runs until the sender is dropped.
     pub(crate) fn run(self, jobs: &Receiver<HistoryJob>) {
-        // Limit: a link has at most two transfers, if a snapshot has replaced its first one.
-        let mut transfers = Vec::new();
+        // Limit: each link has at most one transfer.
+        let mut transfers: Vec<Transfer> = Vec::new();
         let mut wait = limits::LONG_WAIT;
         loop {
             pulse(wait + LONG_STEP);
             let job = jobs.recv_timeout(wait);
             pulse(LONG_STEP);
             match job {
-                Ok(job) => transfers.push(Transfer::new(job, &self.shared)),
+                Ok(job) => {
+                    // A snapshot may have made the link's earlier transfer pointless.
+                    transfers.retain(|it| it.job.link != job.link);
+                    transfers.push(Transfer::new(job, &self.shared));
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
