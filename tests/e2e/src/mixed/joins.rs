@@ -29,7 +29,8 @@ fn join_all(ensemble: &mut Ensemble) -> Result<()> {
     session.create(REGISTER, b"")?;
     session.close()?;
     // First, since nobody else may write meanwhile: a leader of a newer epoch sends a snapshot.
-    for server in ensemble.candidates() {
+    for candidate in ensemble.candidates() {
+        let server = ensemble.lead(candidate)?;
         let what = format!(
             "{} has led and has one write too many",
             ensemble.name(server)
@@ -37,8 +38,8 @@ fn join_all(ensemble: &mut Ensemble) -> Result<()> {
         ensemble.step(&what, |ensemble| drop_write(ensemble, server))?;
     }
     ensemble.under_load(LOAD, |ensemble, _| {
-        for leader in ensemble.candidates() {
-            ensemble.lead(leader)?;
+        for candidate in ensemble.candidates() {
+            let leader = ensemble.lead(candidate)?;
             for learner in ensemble.learners(leader) {
                 join(ensemble, leader, learner)?;
             }
@@ -107,7 +108,6 @@ fn write(ensemble: &Ensemble, server: usize, count: i32) -> Result<()> {
 /// The leader logs a transaction that no other server gets, and fails. When it comes back, it must
 /// forget the transaction.
 fn drop_write(ensemble: &mut Ensemble, old: usize) -> Result<String> {
-    ensemble.lead(old)?;
     let name = format!("only-on-{old}");
     let path = format!("/{name}");
     let mut session = ensemble.open(old)?;

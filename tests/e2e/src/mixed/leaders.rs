@@ -21,8 +21,9 @@ const ENDS: &[(&str, End)] = &[
 
 pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
     ensemble.under_load(LOAD, |ensemble, load| {
-        for leader in ensemble.candidates() {
+        for candidate in ensemble.candidates() {
             for (what, end) in ENDS {
+                let leader = ensemble.lead(candidate)?;
                 lose(ensemble, load, leader, what, *end)?;
             }
         }
@@ -40,7 +41,6 @@ fn lose(
 ) -> Result<()> {
     let what = format!("{} leads and {what}", ensemble.name(leader));
     ensemble.step(&what, |ensemble| {
-        ensemble.lead(leader)?;
         load.await_writes()?;
         let member = &mut ensemble.cluster[leader];
         match end {

@@ -9,8 +9,8 @@ use super::{identities, operations};
 use crate::scenario::Ensemble;
 
 pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
-    for leader in ensemble.candidates() {
-        ensemble.lead(leader)?;
+    for candidate in ensemble.candidates() {
+        let leader = ensemble.lead(candidate)?;
         for follower in ensemble.learners(leader) {
             if ensemble.cluster[follower].role == Role::Participant {
                 follow(ensemble, leader, follower)?;

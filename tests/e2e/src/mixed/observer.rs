@@ -36,10 +36,10 @@ pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
     session.close()?;
     let mut count = 0;
     ensemble.under_load(LOAD, |ensemble, load| {
-        for leader in ensemble.candidates() {
+        for candidate in ensemble.candidates() {
+            let leader = ensemble.lead(candidate)?;
             let what = format!("{} leads and is killed", ensemble.name(leader));
             ensemble.step(&what, |ensemble| {
-                ensemble.lead(leader)?;
                 observer.write(ensemble, &mut count)?;
                 ensemble.cluster[leader].kill()?;
                 let began = Instant::now();

@@ -33,8 +33,8 @@ pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
     let roles = vec![Some(Role::Participant); ensemble.servers().len()];
     let mut members = Members::new(roles);
     ensemble.under_load(LOAD, |ensemble, load| {
-        for leader in ensemble.candidates() {
-            ensemble.lead(leader)?;
+        for candidate in ensemble.candidates() {
+            let leader = ensemble.lead(candidate)?;
             change_everything(ensemble, load, &mut members, leader)?;
         }
         Ok(())

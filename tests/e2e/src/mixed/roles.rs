@@ -39,11 +39,12 @@ impl Ensemble {
         found
     }
 
-    /// Makes a voter the leader. The others then lack a transaction that only it has, which decides
-    /// the election whatever their numbers are.
-    pub(super) fn lead(&mut self, wanted: usize) -> Result<()> {
+    /// Makes a voter of the same kind as `wanted` the leader, and returns it. The others lack a
+    /// transaction that only `wanted` has, which decides the election whatever their numbers are.
+    /// But if its connection stalls, another of our servers can win, and then fetches its records.
+    pub(super) fn lead(&mut self, wanted: usize) -> Result<usize> {
         if self.settle()? == wanted {
-            return Ok(());
+            return Ok(wanted);
         }
         let mut ahead = self.voters();
         ahead.retain(|server| *server != wanted);
@@ -62,8 +63,9 @@ impl Ensemble {
             self.cluster[server].restart()?;
         }
         let leader = self.settle()?;
+        let can_fetch = self.cluster[leader].is_ours() && self.cluster[wanted].is_ours();
         ensure!(
-            leader == wanted,
+            leader == wanted || can_fetch,
             "{} leads, though {} has newer data",
             self.name(leader),
             self.name(wanted)
@@ -72,7 +74,7 @@ impl Ensemble {
             self.cluster[server].restart()?;
         }
         self.settle()?;
-        Ok(())
+        Ok(leader)
     }
 
     /// Runs a step for each server under a leader of each kind. `act` gets the indices of the leader
@@ -82,8 +84,8 @@ impl Ensemble {
         what: &str,
         act: impl Fn(&Self, usize, usize) -> Result<()>,
     ) -> Result<()> {
-        for leader in self.candidates() {
-            self.lead(leader)?;
+        for candidate in self.candidates() {
+            let leader = self.lead(candidate)?;
             for server in self.servers() {
                 let names = format!("{}, {} leads", self.name(server), self.name(leader));
                 step(&format!("{what} {names}"), || act(self, leader, server))?;

@@ -154,10 +154,10 @@ fn restart_with_lines(ensemble: &mut Ensemble, server: usize, lines: &[String]) 
 }
 
 fn lead_in_turn(ensemble: &mut Ensemble, load: &Writers) -> Result<()> {
-    for leader in ensemble.candidates() {
+    for candidate in ensemble.candidates() {
+        let leader = ensemble.lead(candidate)?;
         let what = format!("{} leads", ensemble.name(leader));
-        ensemble.step(&what, |ensemble| {
-            ensemble.lead(leader)?;
+        ensemble.step(&what, |_| {
             load.await_writes()?;
             Ok(())
         })?;

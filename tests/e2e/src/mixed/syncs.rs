@@ -22,8 +22,8 @@ struct Register {
 }
 
 pub(super) fn scenario(ensemble: &mut Ensemble) -> Result<()> {
-    for leader in ensemble.candidates() {
-        ensemble.lead(leader)?;
+    for candidate in ensemble.candidates() {
+        let leader = ensemble.lead(candidate)?;
         let what = format!("syncs among writes while {} leads", ensemble.name(leader));
         ensemble.step(&what, |ensemble| mix(ensemble, leader))?;
     }
