@@ -18,9 +18,11 @@ use crate::outages::trial::{MAX_PAUSE, Trial};
 
 const WORDS: &str = "4lw.commands.whitelist=*";
 
-/// A backlog of 40 MB fits into no queue of such a server. With the usual `syncLimit`, it would stop
-/// serving once its data is 30 s old.
-const LITTLE_MEMORY: &[&str] = &[WORDS, "memoryLimitBytes=134217728", "syncLimit=45"];
+/// A backlog of 40 MB fits into no queue of such a server.
+const LITTLE_MEMORY: &str = "memoryLimitBytes=134217728";
+
+/// With the usual `syncLimit`, the slow server would stop serving once its data is 30 s old.
+const FAR_BEHIND: &[&str] = &[WORDS, LITTLE_MEMORY, "syncLimit=45"];
 
 /// The goals for the slow server: how long a client may get no reply to its reads, and how soon the
 /// server must notice that the leader hangs.
@@ -65,14 +67,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         name: "observer-lags-far",
         description: "the client writes 80 MB, syncLimit is 90 s, and RooKeeper's memory limit is 128 MiB",
         script: |trial| lag(trial, 80),
-        settings: LITTLE_MEMORY,
+        settings: FAR_BEHIND,
         ..OBSERVER
     },
     Scenario {
         name: "voter-lags-far",
         description: "the same with a follower",
         script: |trial| lag(trial, 80),
-        settings: LITTLE_MEMORY,
+        settings: FAR_BEHIND,
         ..VOTER
     },
     Scenario {
@@ -143,7 +145,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         description: "clients write 8 MB/s, and a follower's syncs take 3 s",
         script: outpace_disk,
         goals: &[Elections(0), NoExpiry],
-        settings: LITTLE_MEMORY,
+        settings: &[WORDS, LITTLE_MEMORY],
         is_in_apache: false,
         ..VOTER
     },
