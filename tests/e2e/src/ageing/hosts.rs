@@ -196,7 +196,11 @@ impl Hosts {
         let files = ensembles
             .flat_map(|it| fs::read_dir(it.path().join("snapshots")))
             .flatten();
-        Ok(files.flatten().map(|it| it.path()).max())
+        // An upload has a `#` in its name until it's complete, and a restart would abandon it.
+        let complete = files
+            .flatten()
+            .filter(|it| !it.file_name().as_encoded_bytes().contains(&b'#'));
+        Ok(complete.map(|it| it.path()).max())
     }
 
     pub(super) fn transfer_leadership(&mut self) -> Result<()> {
