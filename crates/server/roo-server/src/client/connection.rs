@@ -293,11 +293,7 @@ impl Connection {
 
     /// The output buffer. If it has no memory, takes a buffer from `spare`.
     pub(crate) fn output(&mut self, spare: &mut BufferPool) -> &mut Vec<u8> {
-        let buffer = &mut self.output.buffer;
-        if buffer.capacity() == 0 {
-            *buffer = spare.take();
-        }
-        buffer
+        self.output.writable(spare)
     }
 
     /// Appends to the output, and returns the memory that the thread must add to its total. That can't wait

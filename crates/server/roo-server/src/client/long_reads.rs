@@ -273,10 +273,9 @@ impl ServeContext<'_> {
         let shared = names
             .clone()
             .filter(|names| conn.should_share_body(names.bytes()));
-        let ids = Arc::clone(conn.identity.ids());
         let reader = Reader {
             session: conn.session.id(),
-            ids: &ids,
+            ids: conn.identity.ids(),
             watcher: WatcherId(slot),
         };
         let children = Children {
@@ -286,7 +285,7 @@ impl ServeContext<'_> {
                 None => names.as_deref().map(SharedBody::bytes),
             },
         };
-        let (out, watches) = (conn.output(self.buffer_pool), &mut self.io.watches);
+        let (out, watches) = (conn.output.writable(self.buffer_pool), &mut self.io.watches);
         let at = out.len();
         let code = read::serve_children(state, watches, reader, header.xid, request, children, out);
         let shared = shared.filter(|_| code == ErrorCode::OK);
@@ -364,6 +363,7 @@ impl ServeContext<'_> {
 
     /// Finishes the reply that begins at offset `at` in the output: inserts the `shared` body, if
     /// any, after its header, and records the reply's statistics. Returns the reply's size.
+    #[inline(always)] // Short, and runs for every getData and getChildren.
     fn finish_reply(
         &mut self,
         conn: &mut Connection,

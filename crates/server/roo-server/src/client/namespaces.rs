@@ -24,7 +24,7 @@ const BODY: usize = frame::LENGTH_SIZE + reply::HEADER_SIZE;
 
 impl ServeContext<'_> {
     /// Counts a read that has succeeded, and whose reply begins at `at` in the output.
-    #[inline]
+    #[inline(always)]
     pub(super) fn count_last_reply(&mut self, conn: &Connection, request: &Request<'_>, at: usize) {
         count_reply(&mut self.io.reads, request, conn.output.written_since(at));
     }
@@ -46,7 +46,7 @@ impl ServeContext<'_> {
 }
 
 /// Counts a read that has returned `bytes` of data or names.
-#[inline]
+#[inline(always)]
 pub(super) fn count_read(reads: &mut Namespaces, path: &str, bytes: usize) {
     reads.add(path, (path.len() + bytes + STAT_BYTES) as u64);
 }
@@ -59,7 +59,7 @@ pub(super) const fn name_bytes(body_bytes: usize, children: usize, with_stat: bo
 }
 
 /// Counts a read that has succeeded, by the frame of its reply.
-#[inline]
+#[inline(always)] // Short, and runs for most reads.
 pub(crate) fn count_reply(reads: &mut Namespaces, request: &Request<'_>, reply: &[u8]) {
     let body = reply.get(BODY..).unwrap_or_default();
     // The length of the data, or the number of children.
@@ -79,6 +79,7 @@ pub(crate) fn count_reply(reads: &mut Namespaces, request: &Request<'_>, reply: 
 }
 
 /// Returns `None` if the reply ends too soon.
+#[inline(never)]
 fn count_multi_read(reads: &mut Namespaces, ops: &[MultiReadOp<'_>], body: &[u8]) -> Option<()> {
     let mut r = Reader::new(body);
     let buffer_bytes = |r: &mut Reader<'_>| Some(r.buffer().ok()?.map_or(0, <[u8]>::len));

@@ -11,7 +11,7 @@ use crate::shared::sampler::{Load, source};
 
 impl ServeContext<'_> {
     /// Serves a read, and offers it to the sampler once it's complete.
-    #[inline]
+    #[inline(always)] // Short, and runs for every read.
     pub(super) fn read_and_sample(
         &mut self,
         slot: u32,

@@ -575,15 +575,14 @@ impl ServeContext<'_> {
                 ReadProgress::Done => return Progress::Done,
             }
         }
-        let (session, ids) = (conn.session.id(), Arc::clone(conn.identity.ids()));
-        let out = conn.output(self.buffer_pool);
+        let out = conn.output.writable(self.buffer_pool);
         let before = out.len();
         let mut zxid = self.state.last_zxid();
         match decoded {
             Ok(request) => {
                 let reader = Reader {
-                    session,
-                    ids: &ids,
+                    session: conn.session.id(),
+                    ids: conn.identity.ids(),
                     watcher: WatcherId(slot),
                 };
                 let may_be_long = op == op_code::MULTI_READ || op_code::is_keeper_extension(op);
@@ -622,7 +621,7 @@ impl ServeContext<'_> {
             }
         }
         let size = (conn.output.end().saturating_sub(before)).saturating_sub(frame::LENGTH_SIZE);
-        self.work += work_budget::work_of(body.len(), size, ids.len());
+        self.work += work_budget::work_of(body.len(), size, conn.identity.ids().len());
         self.record_reply(conn, op, xid, zxid, size);
         Progress::Done
     }
@@ -641,6 +640,7 @@ impl ServeContext<'_> {
         }
     }
 
+    #[inline(always)] // Short, and runs for every read.
     pub(super) fn record_reply(
         &mut self,
         conn: &mut Connection,

@@ -70,7 +70,7 @@ pub fn name_of(path: &str) -> &str {
 
 impl Namespaces {
     /// Counts an operation on `path`. The root belongs to no namespace.
-    #[inline]
+    #[inline(always)] // Short, and runs for every successful read.
     pub fn add(&mut self, path: &str, size: u64) {
         let Some((_, below_root)) = path.as_bytes().split_first() else {
             return;
@@ -82,7 +82,7 @@ impl Namespaces {
         }
     }
 
-    #[inline]
+    #[inline(never)]
     fn add_by_prefix(&mut self, prefix: Prefix, path: &str, size: u64) {
         self.latest = usize::from(self.hints[prefix.hash()]);
         match self.all.get_mut(self.latest) {

@@ -86,6 +86,15 @@ impl Output {
         self.buffer.len()
     }
 
+    /// The buffer. If it has no memory, takes a buffer from `spare`.
+    #[inline]
+    pub(crate) fn writable(&mut self, spare: &mut BufferPool) -> &mut Vec<u8> {
+        if self.buffer.capacity() == 0 {
+            self.buffer = spare.take();
+        }
+        &mut self.buffer
+    }
+
     /// What has been written from offset `at` on, without shared bodies.
     pub(crate) fn written_since(&self, at: usize) -> &[u8] {
         self.buffer.get(at..).unwrap_or_default()

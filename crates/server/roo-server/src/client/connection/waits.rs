@@ -306,7 +306,13 @@ impl Tickets {
     pub(crate) fn release(&mut self) {
         // This runs after every packet, and few have a ticket.
         if self.write.is_some() || self.input.is_some() {
-            (self.write, self.input) = (None, None);
+            self.release_both();
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn release_both(&mut self) {
+        (self.write, self.input) = (None, None);
     }
 }
