@@ -134,12 +134,11 @@ impl Life {
         self.workload.settle(&self.hosts)?;
         let mut usage = Usage::of_processes(&self.hosts)?;
         for week in WEEKS - CALM_WEEKS..WEEKS {
-            let snapshot = self.hosts.latest_backup()?;
             // A process only saves one snapshot in each hour of its monotonic clock.
-            usage.add_start(
-                self.hosts
-                    .restart_all(|| move_clock(&self.offset_file, &mut self.offset))?,
-            );
+            self.hosts.stop_all()?;
+            move_clock(&self.offset_file, &mut self.offset)?;
+            let snapshot = self.hosts.latest_backup()?;
+            usage.add_start(self.hosts.start_all()?);
             self.renew_if_due(week)?;
             self.workload.settle(&self.hosts)?;
             WAIT.until("the backup has a new snapshot", || {

@@ -175,16 +175,13 @@ impl Hosts {
         self.await_ready()
     }
 
-    /// Stops all servers, calls `meanwhile`, and returns the time from their start until all serve.
-    pub(super) fn restart_all(
-        &mut self,
-        meanwhile: impl FnOnce() -> Result<()>,
-    ) -> Result<Duration> {
+    pub(super) fn stop_all(&mut self) -> Result<()> {
+        self.all.iter_mut().try_for_each(|it| it.stop(Signal::TERM))
+    }
+
+    /// Starts the stopped servers, and returns the time until all serve.
+    pub(super) fn start_all(&mut self) -> Result<Duration> {
         self.restarts += 3;
-        self.all
-            .iter_mut()
-            .try_for_each(|it| it.stop(Signal::TERM))?;
-        meanwhile()?;
         let began = Instant::now();
         self.all.iter_mut().try_for_each(|it| it.start("server"))?;
         self.await_ready().map(|()| began.elapsed())
