@@ -39,9 +39,9 @@ impl Ensemble {
         found
     }
 
-    /// Makes a voter of the same kind as `wanted` the leader, and returns it. The others lack a
-    /// transaction that only `wanted` has, which decides the election whatever their numbers are.
-    /// But if its connection stalls, another of our servers can win, and then fetches its records.
+    /// Makes a voter of the same kind as `wanted` the leader, and returns it. The other running
+    /// voters lack a write that `wanted` has, so it wins whatever their numbers are. If it's one of
+    /// ours and its connection stalls, another of ours can win, but must fetch that write.
     pub(super) fn lead(&mut self, wanted: usize) -> Result<usize> {
         if self.settle()? == wanted {
             return Ok(wanted);
@@ -52,9 +52,9 @@ impl Ensemble {
         for server in &behind {
             self.cluster[*server].kill()?;
         }
-        // A refused write is a transaction, too. Without it, there would be none if sessions are local.
         let mut session = self.open(wanted)?;
-        session.try_create("/", b"")?;
+        session.set("/", b"")?;
+        let written = session.stat("/")?.map(|it| it.mzxid);
         session.close()?;
         for server in &ahead {
             self.cluster[*server].kill()?;
@@ -70,11 +70,14 @@ impl Ensemble {
             self.name(leader),
             self.name(wanted)
         );
+        let mut session = self.open(leader)?;
+        let has_write = session.stat("/")?.map(|it| it.mzxid) == written;
+        ensure!(has_write, "{} has lost a write", self.name(leader));
+        session.close()?;
         for server in ahead {
             self.cluster[server].restart()?;
         }
-        self.settle()?;
-        Ok(leader)
+        self.settle()
     }
 
     /// Runs a step for each server under a leader of each kind. `act` gets the indices of the leader
