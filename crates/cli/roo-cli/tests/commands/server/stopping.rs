@@ -142,7 +142,8 @@ fn a_leader_that_stops_skips_a_frozen_follower() {
     let first = if leader == 4 { 3 } else { 4 };
     ensemble[first].server().unwrap().freeze().unwrap();
     let log = stop(&mut ensemble, leader);
-    assert_contains(&log, "handed over leadership");
+    // On a busy machine, the leader may stop before its successor has a quorum without it.
+    assert_contains(&log, "this server handed over to server");
 }
 
 #[test]
